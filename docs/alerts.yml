@@ -51,7 +51,7 @@ groups:
           summary: The custom state machine of node {{ $labels.member }} is stuck, or too slow for the rate of commands.
 
       - alert: MprpcLinksBroken
-        expr: max by (job) (mprpc_finding{finding=~"links-broken|clusters-differ|split-brain"}) > 0
+        expr: max by (job) (mprpc_finding{finding=~"links-broken|address-shared|clusters-differ|split-brain"}) > 0
         for: 1m
         labels: { severity: warning }
         annotations:

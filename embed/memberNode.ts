@@ -13,7 +13,7 @@ import { RpcError } from "../rpc/status.js";
 import { LocalClerk, LocalRoute } from "./localClerk.js";
 import { NodeThread } from "./nodeThread.js";
 import type { WorkerOptions } from "./options.js";
-import { hasOwnerFile, matchesOwner } from "./ownerFile.js";
+import { hasOwnerFile, findOwnerFailure, matchesOwner } from "./ownerFile.js";
 import { openSingleChannel } from "./portSocket.js";
 import { SharedNode, type NodeRole } from "./sharedNode.js";
 import { Turn } from "./turn.js";
@@ -131,6 +131,9 @@ export class MemberNode extends SharedNode {
   /** Runs the node until it stops or gives way. */
   async #own(onStarted: () => void): Promise<void> {
     const { options, log, machine, lockTimeoutMs = 0 } = this.#config;
+    // Only a new start may try again after such a failure.
+    const failure = this.#state && findOwnerFailure(options.dataDir);
+    if (failure !== undefined) throw failure;
     const thread = new NodeThread({ options, custom: machine?.custom, lockTimeoutMs }, log);
     const follow = async (): Promise<void> => {
       this.route.thread = thread;

@@ -14,6 +14,7 @@ import { systemError } from "../lib/storageError.js";
 import { packageVersion } from "../lib/version.js";
 import { findShortage, retryShortages } from "../lib/shortage.js";
 import type { WorkerOptions } from "./options.js";
+import { decodeError, encodeError } from "./workerData.js";
 
 /** Increase it if a process could no longer use a node of the previous release, or the reverse. */
 export const localProtocolVersion = 1;
@@ -28,6 +29,8 @@ export interface OwnerFile {
   readonly proof: string;
   /** See `hashOptions`. */
   readonly optionsHash: string;
+  /** The encoded error with which the node has stopped, if the attached processes must not take over. */
+  readonly failure?: string;
 }
 
 /** Connections that have not sent a token yet. Above this limit, the oldest is closed. */
@@ -82,6 +85,29 @@ export function readOwnerFile(dataDir: string): OwnerFile {
         ? `no embedded node is running in ${dataDir}`
         : `can't read ${getPath(dataDir)} (${reason})`;
     throw codedError(code, text);
+  }
+}
+
+/** Makes the attached processes fail with `error` too. Only the holder of the lock may call this. */
+export function forbidTakeover(dataDir: string, error: Error, log: Logger): void {
+  try {
+    const owner: OwnerFile = { ...readOwnerFile(dataDir), failure: encodeError(error) };
+    // The content only grows. Overwriting it in place keeps its block, in case the disk is full.
+    writeFileSync(getPath(dataDir), JSON.stringify(owner), { flag: "r+" });
+  } catch (cause) {
+    log.warn(
+      {},
+      `can't tell the processes attached to ${dataDir} to stop: ${getErrorMessage(cause)}`,
+    );
+  }
+}
+
+/** Returns the error that the latest owner has passed to `forbidTakeover`, if any. */
+export function findOwnerFailure(dataDir: string): Error | undefined {
+  try {
+    return decodeError(readOwnerFile(dataDir).failure ?? "");
+  } catch {
+    return undefined;
   }
 }
 

@@ -98,7 +98,7 @@ export async function writeNewCluster(
   const { members } = meta;
   const { application } = format;
   await writeMemberFile(fs, getMemberFilePath(directory), { key, members, application });
-  return { clusterId: members.clusterId!, revision: members.generation };
+  return { clusterId: members.clusterId!, revision: members.generation || undefined };
 }
 
 /** Describes a new cluster, for the operator. */
@@ -110,7 +110,7 @@ function createMeta(
   { nodeId, members: listed, nextId, revokedCertificates, last, state }: ClusterSeed,
   { publicKey }: MemberKey,
   old: ClusterVersion,
-  generation?: number,
+  generation = 0,
 ): Required<SnapshotMeta> {
   // Index 0 means "no snapshot", and term 0 "never part of a cluster".
   const [index, term] = [state === null ? 0 : Math.max(last.index, 1), Math.max(last.term, 1)];
@@ -121,9 +121,7 @@ function createMeta(
   );
   const list: Members = { index, members: roles, oldVoters: [], nextId, revokedCertificates };
   const members = createCluster(
-    withIdentities({ ...list, ...(generation !== undefined && { generation }) }, [
-      { id: nodeId, publicKey, certificateId: undefined },
-    ]),
+    withIdentities({ ...list, generation }, [{ id: nodeId, publicKey, certificateId: undefined }]),
     old.id.some((byte) => byte !== 0) ? toHex(old.id) : undefined,
   );
   const version = Math.max(old.version, nativeVersion);

@@ -17,13 +17,23 @@ import {
   type NodeHandshakeOptions,
 } from "../../raft/raftRpcUtil/index.js";
 import { type BootstrapMode } from "./bootstrap.js";
+import { isAt } from "./decideStart.js";
 import type { MemberState } from "./memberFile.js";
 import { NodeHandshake } from "../../raft/handshake/nodeHandshake.js";
 import type { Contact, Introduction } from "../../raft/handshake/nodeHello.js";
 import { isRevoked, PeerDirectory, type Peer } from "../../raft/handshake/peerDirectory.js";
 import type { Problem } from "../../proto/problem.js";
 import { SplitBrainError } from "../../lib/splitBrainError.js";
-import { describeOtherCluster, findConflict, type Conflict } from "./splitBrain.js";
+import {
+  describeCopy,
+  describeOtherCluster,
+  findConflict,
+  isOnProbation,
+  mustStop,
+  probationMs,
+  type Conflict,
+  type RunningNode,
+} from "./splitBrain.js";
 import { Discovery, type DiscoveryConfig } from "./discovery.js";
 import { Probes, Survey, type PeerTrust } from "./probes.js";
 
@@ -35,6 +45,8 @@ const updateIntervalMs = 1_000;
 
 /** Interval between searches for a second history. Evidence that is not renewed expires after two of them. */
 const surveyIntervalMs = 5_000;
+/** The interval while a node has just started, and proof would still stop it. */
+const earlySurveyIntervalMs = 1_000;
 
 export interface PeersConfig
   extends
@@ -42,6 +54,8 @@ export interface PeersConfig
     Pick<DiscoveryConfig, "listed" | "seeds" | "clusterId" | "log"> {
   readonly trust: PeerTrust;
   readonly raft: Raft;
+  /** See `Readiness`. */
+  readonly readiness: { readonly hasBeenReady: boolean; findProblem(): Promise<unknown> };
   readonly state: MemberState;
   /** Writes the member file. Calls never overlap. */
   readonly save: (state: MemberState) => Promise<void>;
@@ -57,7 +71,7 @@ export interface PeersConfig
   readonly onRemoved: () => void;
   /** Called when `splitBrain` becomes defined. */
   readonly onSplitBrain?: ((error: SplitBrainError) => void) | undefined;
-  /** Called if the member file can't be written. */
+  /** Called if the member file can't be written, or if proof of a second history stops the node. */
   readonly onFailure: (error: Error) => void;
   readonly environment?: Environment;
 }
@@ -69,6 +83,7 @@ export class Peers {
   readonly handshake: NodeHandshake;
   readonly #config: PeersConfig;
   readonly #environment: Environment;
+  readonly #startedAt: number;
   readonly #stubs = new Map<number, RaftPeer>();
   /** The incarnation of each member that its stub last connected to. */
   readonly #incarnations = new Map<number, string | undefined>();
@@ -90,6 +105,7 @@ export class Peers {
     const { me, state, listed, addresses, raft, certificateId, trust, mode } = config;
     this.#config = config;
     this.#environment = config.environment ?? realEnvironment;
+    this.#startedAt = this.#environment.now();
     const isCppCompatible = (): boolean =>
       raft.knownVersion < nativeVersion || (raft.isRunning && raft.status().lastLogIndex > 0);
     this.directory = new PeerDirectory(me, state.members ?? listed, addresses, isCppCompatible);
@@ -102,10 +118,7 @@ export class Peers {
       directory: this.directory,
       introduce: (peer) => this.#introduce(peer),
       onPeer: (...args) => this.#onPeer(...args),
-      onOtherCluster: (id) =>
-        this.reportSplitBrain(
-          describeOtherCluster("a node that dials this address", id, this.directory.clusterId!),
-        ),
+      onOtherHistory: (clusterId) => this.#onDialedByOtherHistory(clusterId),
     });
     this.#probes = new Probes(this.handshake, trust.tls);
     this.#survey = new Survey(trust, this.#environment);
@@ -202,27 +215,80 @@ export class Peers {
   async findConflict(addresses: readonly string[] = []): Promise<Conflict | undefined> {
     const { committed, clusterId } = this.directory;
     if (clusterId === undefined) return undefined;
-    const seeds = committed.members.length === 1 ? this.#config.seeds : [];
     const found = await this.#survey.run([
-      ...seeds.map(({ host, port }) => formatAddress(host, port)),
-      ...addresses,
+      ...new Set([...(committed.members.length === 1 ? this.#seeds : []), ...addresses]),
     ]);
+    // An unrelated cluster may have taken over an address that this node has left.
+    const members = [...committed.members, ...this.#config.listed.members];
+    const expected = [...this.#seeds, ...members.flatMap((it) => it.addresses)];
+    for (const [address, peer] of found)
+      if (peer.clusterId !== clusterId && !expected.includes(address)) found.delete(address);
     const { incarnation } = this.handshake;
     return findConflict({ ...this.#self, incarnation }, this.directory.committed, found);
   }
 
-  /** Checks the members that don't follow this leader, and the addresses at which the peers may have found a copy. */
+  get #seeds(): string[] {
+    return this.#config.seeds.map(({ host, port }) => formatAddress(host, port));
+  }
+
+  get #runningNode(): RunningNode {
+    return {
+      members: this.directory.committed,
+      hasBeenReady: this.#config.readiness.hasBeenReady,
+      uptimeMs: this.#environment.now() - this.#startedAt,
+    };
+  }
+
   #surveyLater(): void {
-    const { me, raft, addresses } = this.#config;
-    this.#surveyTimer = this.#setTimer(surveyIntervalMs, () => {
+    const node = this.#runningNode;
+    const isEarly = isOnProbation(node) || (!node.hasBeenReady && node.uptimeMs < probationMs);
+    this.#surveyTimer = this.#setTimer(isEarly ? earlySurveyIntervalMs : surveyIntervalMs, () => {
       this.#surveyLater();
-      const silent = raft.status().followers.filter((it) => !raft.isResponsive(it));
-      const own = this.directory.getAddressTexts(me);
-      void this.findConflict([
-        ...silent.flatMap(({ id }) => this.directory.find(id)?.addresses ?? []),
-        ...own.filter((address) => !raft.hasSettledLeader || !addresses.includes(address)),
-      ]).then((conflict) => conflict && this.reportSplitBrain(conflict.evidence));
+      void this.#runSurvey();
     });
+  }
+
+  /**
+   * Checks the members that don't follow this leader, and the addresses at which the peers may have found a copy. Until
+   * the node has been ready, this also repeats the check of its start, when the network may have been silent.
+   */
+  async #runSurvey(): Promise<void> {
+    const { me, raft, addresses, readiness } = this.#config;
+    const { directory } = this;
+    const silent = raft.status().followers.filter((it) => !raft.isResponsive(it));
+    const own = directory.getAddressTexts(me);
+    const all = [...this.#seeds, ...directory.committed.members.flatMap((it) => it.addresses)];
+    const conflict = await this.findConflict([
+      ...silent.flatMap(({ id }) => directory.find(id)?.addresses ?? []),
+      ...own.filter((address) => !raft.hasSettledLeader || !addresses.includes(address)),
+      ...(readiness.hasBeenReady ? [] : all.filter((address) => !addresses.includes(address))),
+    ]);
+    if (conflict !== undefined) this.#onConflict(conflict);
+    // Readiness is evaluated on demand, and nobody else may ever ask for it.
+    if (!readiness.hasBeenReady && this.#state === "running") await readiness.findProblem();
+  }
+
+  #onDialedByOtherHistory(theirs: string): void {
+    const [peer, ours] = ["a node that dials this address", this.directory.clusterId!];
+    const evidence =
+      theirs === ours
+        ? describeCopy(peer, this.#config.me)
+        : describeOtherCluster(peer, theirs, ours);
+    // The peer has not proved a member key, so it may be a removed member that still has the shared secret.
+    this.#onConflict({ evidence, preventsStart: false });
+  }
+
+  #onConflict(conflict: Conflict): void {
+    const { me, onFailure } = this.#config;
+    if (this.#state === "stopped") return;
+    if (mustStop(conflict, this.#runningNode)) {
+      void this.stop();
+      return onFailure(new SplitBrainError(conflict.evidence));
+    }
+    this.reportSplitBrain(conflict.evidence);
+    // A survey is anonymous, and the other node may not know this one's address. A handshake gives it the proof too.
+    const address = parseAddress(conflict.address ?? "");
+    if (address) void this.#probes.probe(me, [address]);
   }
 
   reportSplitBrain(evidence: string): void {
@@ -248,10 +314,7 @@ export class Peers {
     const { addresses } = this.#config;
     if (directory.clusterId === undefined) return { addresses, members: this.#discovery.offer };
     const { committed } = directory;
-    const members = committed.members.map((member) => ({
-      ...member,
-      addresses: directory.getAddressTexts(member.id),
-    }));
+    const { members } = committed;
     // A member that has yet to adopt the cluster needs the secrets to recognize a leader that joins later.
     const isAdopting =
       to.clusterId === undefined &&
@@ -259,7 +322,8 @@ export class Peers {
       directory.checkCertificate(to) === null;
     return {
       addresses,
-      members: isAdopting ? committed : withoutSecrets({ ...committed, members }),
+      members: isAdopting ? committed : withoutSecrets(committed),
+      candidates: members.map(({ id }) => ({ id, addresses: directory.getAddressTexts(id) })),
     };
   }
 
@@ -271,12 +335,16 @@ export class Peers {
     else if (this.directory.check(peer) === null) this.#onMember(peer, introduction, contact);
   }
 
-  #onMember(peer: Peer, { addresses, members }: Introduction, contact: Contact): void {
+  #onMember(
+    peer: Peer,
+    { addresses, members, candidates = [] }: Introduction,
+    contact: Contact,
+  ): void {
     const { directory } = this;
     const { id, certificateId } = peer;
     if (certificateId !== undefined && directory.find(id))
       this.#certificates.set(id, certificateId);
-    if (members !== null) directory.addAddresses(members);
+    directory.addAddresses({ members: candidates });
     const hasMoved = directory.setAdvertisedAddresses(id, addresses) && contact !== "member";
     // If its machine has vanished, the connections to the old process still look open.
     const hasRestarted =
@@ -351,6 +419,19 @@ export class Peers {
     for (const [at, { id, publicKey }] of members.entries())
       if (publicKey !== current.members[at]!.publicKey)
         log.warn({ node: id }, `node ${id} has a new data directory: recording its new member key`);
+    for (const [at, member] of members.entries())
+      if (String(member.addresses) !== String(current.members[at]!.addresses))
+        this.#warnOfSharedAddress(member, members);
+  }
+
+  /** The move is recorded nevertheless: when members exchange addresses, one of them has to be the first. */
+  #warnOfSharedAddress({ id, addresses }: Member, members: readonly Member[]): void {
+    const other = members.find((it) => it.id !== id && isAt(it, addresses));
+    if (other === undefined) return;
+    this.#config.log.warn(
+      { node: id },
+      `node ${id} has moved to ${addresses.join(", ")}, which is also the address of node ${other.id}: start node ${other.id} at another address, or run "npx mprpc-raft member remove ${other.id}"`,
+    );
   }
 
   #getUpdated(member: Member, emptyNode: Peer | undefined): Member {

@@ -7,8 +7,36 @@ type Identity = Pick<Peer, "id" | "publicKey" | "incarnation" | "clusterId">;
 
 export interface Conflict {
   readonly evidence: string;
+  /** Where the other node was found. Absent if it has dialed this node. */
+  readonly address?: string;
   /** False if this node's cluster still has its majority, which must be able to restart. */
   readonly preventsStart: boolean;
+}
+
+/** For this long after its start, a node that has always been alone assumes that it is the mistake. */
+export const probationMs = 60_000;
+
+export interface RunningNode {
+  /** The committed member list. */
+  readonly members: Members;
+  readonly hasBeenReady: boolean;
+  readonly uptimeMs: number;
+}
+
+/**
+ * Decides whether proof that has arrived after the start stops the node. Most nodes only report it, because a stale copy
+ * must not be able to stop a long-running original.
+ */
+export function mustStop({ preventsStart }: Conflict, node: RunningNode): boolean {
+  return (preventsStart && !node.hasBeenReady) || isOnProbation(node);
+}
+
+/**
+ * A sole member becomes ready without hearing from anybody, so its readiness proves nothing. A restored or recovered
+ * cluster is exempt, because the operator has chosen it over the leftover nodes that may still dial its address.
+ */
+export function isOnProbation({ members, uptimeMs }: RunningNode): boolean {
+  return members.nextId === 1 && members.generation === undefined && uptimeMs < probationMs;
 }
 
 /** @param sightings the nodes that answered at the addresses of the members and the seeds. */
@@ -26,7 +54,8 @@ export function findConflict(
   for (const [address, { publicKey, incarnation }] of found)
     if (publicKey === self.publicKey && incarnation !== self.incarnation)
       return {
-        evidence: `${address} runs from a copy of the data directory of node ${self.id}`,
+        evidence: describeCopy(address, self.id),
+        address,
         preventsStart: true,
       };
   const describe = (address: string): string | undefined => {
@@ -60,10 +89,15 @@ export function findConflict(
     (isEstablished && !isMajorityLost(members.filter((it) => it.role !== "learner")));
   return {
     evidence: describe(address)!,
+    address,
     preventsStart: wasAlwaysAlone || !hasMajority,
   };
 }
 
 export function describeOtherCluster(peer: string, theirs: string, ours: string): string {
   return `${peer} belongs to cluster ${theirs}, but this node belongs to cluster ${ours}`;
+}
+
+export function describeCopy(peer: string, id: number): string {
+  return `${peer} runs from a copy of the data directory of node ${id}`;
 }

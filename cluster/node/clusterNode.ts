@@ -61,7 +61,7 @@ export interface NodeConfig<Settings extends NodeSettings = NodeSettings> extend
   readonly version: string;
   /** Whether the node runs inside an application, which changes the advice for operators. Default: false. */
   readonly isEmbedded?: boolean;
-  /** Called when a running node finds evidence of a second history. It keeps serving. */
+  /** Called when a running node finds evidence of a second history, and keeps serving. See `mustStop`. */
   readonly onSplitBrain?: (error: Error) => void;
   /** Creates the stub for a peer. Default: a `RaftRpcUtil`. */
   readonly connect?: (node: number, options: RaftRpcUtilOptions) => RaftPeer;
@@ -252,6 +252,7 @@ export class ClusterNode<Server extends ReplicaServer = ReplicaServer> {
       me,
       trust,
       raft,
+      readiness: this.readiness,
       environment: this.server.environment,
       listed: bootstrap.members,
       addresses: bootstrap.addresses,

@@ -13,6 +13,8 @@ const watchIntervalMs = 1_000;
  * meant to stay a learner only has to catch up.
  */
 export class Readiness {
+  /** Whether `findProblem` has ever found none. */
+  hasBeenReady = false;
   readonly #server: ReplicaServer;
   /** Shared until the read completes, so that probes can't pile up on a lagging node. */
   #hasCaughtUp: Promise<boolean> | undefined;
@@ -29,7 +31,9 @@ export class Readiness {
     if (raft.leaderId === undefined) return "the node has no leader";
     if (isStuck(withDefaults(this.#server.status))) return "the state machine is stuck";
     if (!(await (this.#hasCaughtUp ??= this.#catchUp()))) return "the node is catching up";
-    return this.#awaitsVote() ? "the node does not vote yet" : null;
+    if (this.#awaitsVote()) return "the node does not vote yet";
+    this.hasBeenReady = true;
+    return null;
   }
 
   #awaitsVote(): boolean {

@@ -9,6 +9,7 @@ import { ConfigError } from "../../lib/configError.js";
 import { getErrorCode } from "../../lib/errors.js";
 import { withBlockingCalls } from "../../lib/fileCalls.js";
 import { type Logger, silentLogger } from "../../lib/logger.js";
+import { SplitBrainError } from "../../lib/splitBrainError.js";
 import { packageVersion } from "../../lib/version.js";
 import { firstMembers } from "../../raft/core/index.js";
 import { nodeFs } from "../../lib/nodeFs.js";
@@ -16,7 +17,7 @@ import type { ServerAddress } from "../../rpc/index.js";
 import { rpcDefaults } from "../../rpc/options.js";
 import { RpcProvider } from "../../rpc/rpcProvider.js";
 import type { NetworkOptions, WorkerOptions } from "../options.js";
-import { ownDirectory } from "../ownerFile.js";
+import { forbidTakeover, ownDirectory } from "../ownerFile.js";
 import type { EmbeddedApplication } from "./embeddedApplication.js";
 import type { Applicant } from "../../cluster/node/applicant.js";
 import { localRpcOptions } from "../portSocket.js";
@@ -80,9 +81,11 @@ export class Instance {
         this.applicant = applicant;
         resolve();
       };
-      this.#run(onWaiting).then(resolve, (error: Error) =>
-        this.applicant ? this.#owner.onFailure(error) : reject(error),
-      );
+      this.#run(onWaiting).then(resolve, (error: Error) => {
+        this.#shareFailure(error);
+        if (this.applicant) this.#owner.onFailure(error);
+        else reject(error);
+      });
     });
     this.#service.setOpen(true);
   }
@@ -114,6 +117,12 @@ export class Instance {
       }
       await sleep(lockRetryMs);
     }
+  }
+
+  /** A process that took over would serve the same history, and might never see the proof against it. */
+  #shareFailure(error: Error): void {
+    if (error instanceof SplitBrainError)
+      forbidTakeover(this.#options.dataDir, error, this.#owner.log);
   }
 
   /** The node's services are added once it runs. */
@@ -151,7 +160,10 @@ export class Instance {
     const node = await withBlockingCalls(() => this.#startNode({ newNode: "join", onWaiting }));
     this.#supervisor = new Supervisor(node, {
       rebuild: this.#embedded.application.canRebuild ? rebuild : undefined,
-      onFailure: (error) => this.#owner.onFailure(error),
+      onFailure: (error) => {
+        this.#shareFailure(error);
+        this.#owner.onFailure(error);
+      },
     });
   }
 

@@ -46,7 +46,10 @@ export interface Members {
   readonly nextId: number;
   /** 32 hex digits. Absent until the cluster is bootstrapped, and in C++-compatible mode. */
   readonly clusterId?: string;
-  /** Orders the clusters of one lineage: a later restore has a higher generation. Absent if never restored. */
+  /**
+   * Orders the clusters of one lineage: a later restore has a higher generation. It is 0 if the restored state had no
+   * revision, and absent if the cluster was never restored or recovered.
+   */
   readonly generation?: number;
   /** The certificate IDs of removed members, oldest first. */
   readonly revokedCertificates?: readonly string[];

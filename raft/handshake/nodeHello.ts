@@ -9,7 +9,7 @@ import { RpcError, RpcStatus } from "../../rpc/status.js";
 import { encodeMessage } from "../../rpc/byteWriter.js";
 import { hasSharedSecret } from "../../rpc/tls/sharedSecret.js";
 import { getCertificateNodeIds } from "../../rpc/tls/tlsDirectory.js";
-import { decodeMembers, encodeMembers, type Members } from "../core/members.js";
+import { decodeMembers, encodeMembers, type Member, type Members } from "../core/members.js";
 import type { Raft } from "../raft.js";
 import { verifySignature, type MemberKey } from "./memberKey.js";
 import { describeClusterMismatch, type Peer, type PeerDirectory } from "./peerDirectory.js";
@@ -32,6 +32,8 @@ export interface Introduction {
   readonly addresses: readonly string[];
   /** See `Introduction.Members` in proto/nodeHandshake.proto. */
   readonly members: Members | null;
+  /** See `Introduction.Candidates` in proto/nodeHandshake.proto. Default: none. */
+  readonly candidates?: readonly Pick<Member, "id" | "addresses">[];
 }
 
 export const noIntroduction: Introduction = { addresses: [], members: null };
@@ -70,8 +72,12 @@ export interface NodeHandshakeOptions {
     contact: Contact,
     dialed?: string,
   ) => void;
-  /** Called when an admitted peer belongs to another cluster, and expects this node to be a member of it. @internal */
-  readonly onOtherCluster?: (clusterId: string) => void;
+  /**
+   * Called when an admitted peer expects this node to be a member of another cluster, or when another process presents
+   * this node's member key.
+   * @internal
+   */
+  readonly onOtherHistory?: (clusterId: string) => void;
   /** The highest cluster version to announce without a `raft`. Default: 1. @internal */
   readonly knownVersion?: number;
   /** The software version, which peers include in their logs. */
@@ -152,7 +158,7 @@ export class Exchange {
     if (bytes.length > maxHelloBytes) reject(`hello message exceeds ${maxHelloBytes} bytes`);
     // Copy the bytes: they are a view of the receive buffer, which will be reused.
     const hello = decodeHello((this.#hellos[this.#other] = Uint8Array.from(bytes)));
-    const { me, directory, raft } = this.#node;
+    const { me, directory, raft, memberKey, incarnation } = this.#node;
     if (this.#isEncrypted) this.#checkCertificate();
     else if (this.#node.allowPlaintext !== true)
       reject(`the ${this.#side} accepts only TLS peers`, "tlsRequired");
@@ -165,12 +171,11 @@ export class Exchange {
     }
     const ours = directory?.clusterId;
     if (hello.ClusterId !== "" && ours !== undefined && hello.ClusterId !== ours) {
-      const isRevoked = getCertificateNodeIds(this.#certificate).some((id) =>
-        directory!.isCertificateRevoked(id),
-      );
-      if (hello.To !== 0 && !isRevoked) this.#node.onOtherCluster?.(hello.ClusterId);
+      if (hello.To !== 0) this.#reportOtherHistory(hello);
       rejectWith(describeClusterMismatch(hello.ClusterId, ours));
     }
+    const isCopy = hello.PublicKey === memberKey.publicKey && hello.Incarnation !== incarnation;
+    if (isCopy && hello.ClusterId === ours) this.#reportOtherHistory(hello);
     if (me >= 0 && hello.Member === me + 1)
       reject(`client and server are both node ${me}`, "configMismatch");
     const version = raft?.clusterVersion ?? 1;
@@ -218,6 +223,12 @@ export class Exchange {
     };
   }
 
+  #reportOtherHistory({ ClusterId }: NodeHello): void {
+    const { directory, onOtherHistory } = this.#node;
+    const ids = getCertificateNodeIds(this.#certificate);
+    if (!ids.some((id) => directory!.isCertificateRevoked(id))) onOtherHistory?.(ClusterId);
+  }
+
   #checkCertificate(): void {
     const { me, directory, readRevocationList } = this.#node;
     if (hasSharedSecret(this.#certificate)) return;
@@ -261,8 +272,12 @@ function decodeHello(bytes: Uint8Array): NodeHello {
 }
 
 export function encodeIntroduction({ introduce }: LocalNode, to: Peer): EncodedIntroduction {
-  const { addresses, members } = introduce?.(to) ?? noIntroduction;
-  return { Addresses: [...addresses], Members: members ? encodeMembers(members) : noBytes };
+  const { addresses, members, candidates = [] } = introduce?.(to) ?? noIntroduction;
+  return {
+    Addresses: [...addresses],
+    Members: members ? encodeMembers(members) : noBytes,
+    Candidates: candidates.map((it) => ({ Id: it.id, Addresses: [...it.addresses] })),
+  };
 }
 
 /** @throws RpcError UNAUTHENTICATED if the member list is malformed. */
@@ -276,7 +291,12 @@ export function decodeIntroduction(
     const members = decodeMembers(sent.Members);
     // The peer may have adopted a cluster since it sent its hello.
     const isCurrent = members.clusterId === from.clusterId;
-    if (isWellFormed(members)) return { addresses, members: isCurrent ? members : null };
+    const candidates = (sent.Candidates ?? []).map((it) => ({
+      id: it.Id ?? 0,
+      addresses: it.Addresses ?? [],
+    }));
+    if (isWellFormed(members))
+      return isCurrent ? { addresses, members, candidates } : { addresses, members: null };
   } catch {
     // Rejected below.
   }

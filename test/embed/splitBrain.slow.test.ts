@@ -3,7 +3,8 @@ import { cp, rename, rm } from "node:fs/promises";
 import { expect, test } from "vitest";
 import { diagnose } from "../../cluster/admin/diagnosis/diagnosis.js";
 import { SplitBrainError, type StartNodeOptions } from "../../embed/index.js";
-import { planInstances, start, whenReady } from "./instances.js";
+import { readOwnerFile } from "../../embed/ownerFile.js";
+import { planInstances, start, startProcess, whenReady } from "./instances.js";
 
 async function writeOnce(value: string, ...instances: StartNodeOptions[]): Promise<void> {
   const nodes = await Promise.all(instances.map(start));
@@ -28,17 +29,46 @@ test("a copy of a running node's directory does not start, and the original keep
 });
 
 test("of copies that start together, at most one runs", async () => {
-  const results = await Promise.allSettled((await planCopies(3)).map(start));
+  // A copy that has started may still be stopped by late proof.
+  const results = await Promise.allSettled(
+    (await planCopies(3)).map(async (options) => (await start(options)).on("error", () => {})),
+  );
   const errors = results.flatMap((it) => (it.status === "rejected" ? [it.reason as Error] : []));
   expect(errors.filter((error) => error instanceof SplitBrainError).length).toBeGreaterThan(1);
 });
 
-test("a running node that finds its copy tells the application and the doctor", async () => {
+/** Resolves to the error with which the node fails, during or after its start. */
+function startUntilFailure(options: StartNodeOptions): Promise<unknown> {
+  return start(options).then(
+    async (node) => (await once(node, "error"))[0] as unknown,
+    (error: unknown) => error,
+  );
+}
+
+test("a new single node stops when it finds its copy, and only a new start runs it again", async () => {
   const [first, second] = await planCopies(2);
+  await startProcess(first!);
+  const attached = await start(first!);
+  expect(attached.role).toBe("attached");
+  const outcome = once(attached, "role").catch((error: unknown) => error);
   // Neither copy has a recorded address yet, and the second lists no peer.
+  const copy = await start({ ...second!, peers: [second!.address] });
+  const { proof } = readOwnerFile(first!.dataDir);
+  expect(await outcome).toBeInstanceOf(SplitBrainError);
+  expect(readOwnerFile(first!.dataDir).proof).toBe(proof);
+  await copy.close();
+  expect(await (await start(first!)).clerk.get("k")).toBe("1");
+});
+
+test("an established node that finds its copy tells the application, the doctor and the copy", async () => {
+  const [first, second] = await planCopies(2);
   const node = await start(first!);
+  await node.ready();
+  await node.clerk.members.remove((await node.clerk.members.add("127.0.0.1:1")).id);
   const reported = once(node, "splitBrain");
-  await start({ ...second!, peers: [second!.address] });
+  expect(await startUntilFailure({ ...second!, peers: [second!.address] })).toBeInstanceOf(
+    SplitBrainError,
+  );
   expect((await reported)[0]).toBeInstanceOf(SplitBrainError);
   expect(diagnose(await node.status(), Date.now()).findings[0]).toMatchObject({
     id: "split-brain",
@@ -47,18 +77,15 @@ test("a running node that finds its copy tells the application and the doctor", 
   await node.clerk.put("k", "2");
 });
 
-test("a member that finds its copy after both have started reports it", async () => {
+test("a member that finds its copy before it has been ready stops", async () => {
   const [a, b, c, d] = await planInstances(4);
   const three = [a!, b!, c!].map((it) => ({ ...it, peers: it.peers.slice(0, 3) }));
   await writeOnce("1", ...three);
   await cp(c!.dataDir, d!.dataDir, { recursive: true });
-  const copy = await start(d!);
-  // If both win an election first, the nodes whose logs differ stop with an error.
-  const getReport = (node: typeof copy) =>
-    new Promise((resolve) => node.on("splitBrain", resolve).on("error", resolve));
-  const reported = getReport(copy);
-  await Promise.all(three.map(async (options) => void getReport(await start(options))));
-  expect(await reported).toBeInstanceOf(SplitBrainError);
+  const failed = once(await start(d!), "error");
+  const original = await start(three[2]!);
+  expect((await failed)[0]).toBeInstanceOf(SplitBrainError);
+  await whenReady([original, await start(three[0]!)]);
 });
 
 test.each([
@@ -77,10 +104,6 @@ test.each([
     await rename(`${b!.dataDir}.old`, b!.dataDir);
     for (let i = 0; i < 3; i++) await writeOnce("other", b!, c!);
     await whenReady(await Promise.all([b!, c!].map(start)));
-    const failure = await start(a!).then(
-      async (node) => (await once(node, "error"))[0] as unknown,
-      (error: unknown) => error,
-    );
-    expect(failure).toBeInstanceOf(SplitBrainError);
+    expect(await startUntilFailure(a!)).toBeInstanceOf(SplitBrainError);
   },
 );

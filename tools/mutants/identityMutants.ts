@@ -99,7 +99,7 @@ export const identityMutants: readonly Mutant[] = (
       "identity: secrets sent to non-members",
       "a removed node learns the new secret from a handshake",
       peers,
-      "isAdopting ? committed : withoutSecrets({ ...committed, members })",
+      "isAdopting ? committed : withoutSecrets(committed)",
       "committed",
     ],
     [

@@ -81,8 +81,9 @@ const suites: Readonly<Record<Layer, Readonly<Record<SuiteName, readonly string[
   lock: { seeds: [], scenarios: [], rules: ["test/lib/dirLock.test.ts"] },
   splitBrain: {
     seeds: [],
-    scenarios: [],
+    scenarios: ["test/embed/splitBrain.slow.test.ts"],
     rules: [
+      "test/cluster/identity/peers.test.ts",
       "test/cluster/identity/splitBrain.test.ts",
       "test/raft/core/termHistory.test.ts",
       "test/raft/core/paperReplication.test.ts",

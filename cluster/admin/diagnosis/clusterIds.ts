@@ -73,6 +73,24 @@ function splitBrainFindings(nodes: readonly NodeStatus[]): Finding[] {
   ];
 }
 
+/** Only one node can listen at an address, so the other members that are recorded there can't be reached. */
+export function sharedAddressFindings(nodes: readonly NodeStatus[]): Finding[] {
+  return [...new Set(nodes.map(({ address }) => address))].flatMap((address): Finding[] => {
+    const ids = [...new Set(nodes.filter((it) => it.address === address).map(({ id }) => id))];
+    if (address === "" || ids.length < 2) return [];
+    return [
+      {
+        id: "address-shared",
+        severity: "warning",
+        what: `The address ${address} belongs to ${formatNodes(ids)}`,
+        why: "A data directory has moved to the address of another member, or a replacement has not finished yet",
+        remedy:
+          'Unless it is being replaced, start the missing member at another address, or run "npx mprpc-raft member remove ID" if its data is lost',
+      },
+    ];
+  });
+}
+
 export function waitingFindings(reachability: Reachability): Finding[] {
   return reachability.nodes
     .filter(({ id }) => reachability.isWaiting(id))

@@ -13,7 +13,12 @@ import { clockFindings } from "./clocks.js";
 import { diskFindings } from "./disks.js";
 import { floodFindings } from "./overload.js";
 import { historyFindings } from "./retention.js";
-import { clusterFindings, groupByCluster, waitingFindings } from "./clusterIds.js";
+import {
+  clusterFindings,
+  groupByCluster,
+  sharedAddressFindings,
+  waitingFindings,
+} from "./clusterIds.js";
 import { maxLagEntries, Reachability, type FaultTolerance } from "./reachability.js";
 import { stateMachineFindings } from "./stuckMachine.js";
 import { versionFindings } from "./mixedVersions.js";
@@ -72,6 +77,7 @@ export function diagnose(allNodes: readonly NodeStatus[], nowMs: number): Verdic
       missing.every(({ id }) => id !== node),
     ),
     ...waitingFindings(reachability),
+    ...sharedAddressFindings(own),
     ...permissionFindings(reports),
     ...plaintextFindings(reports),
     ...loadFindings(reports),

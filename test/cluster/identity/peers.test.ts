@@ -34,12 +34,14 @@ function without(id: number): Members {
 }
 
 /** Starts node 0, whose Raft is a leader that records its proposals. */
-function startLeader() {
+function startLeader(committed = three) {
   const seen = {
     proposed: [] as Members[],
     saved: [] as unknown[],
     reconnects: 0,
     removals: 0,
+    failures: [] as string[],
+    warnings: [] as string[],
     credentials: [] as NodeCredentials[],
   };
   const raft = {
@@ -48,6 +50,7 @@ function startLeader() {
     members: three,
     committedMembers: three,
     bootstrap() {},
+    status: () => ({ followers: [] }),
     readIndex: (done: (index: number) => void) => done(2),
     getState: () => ({ isLeader: true }),
     changeMembers: (next: Members) => seen.proposed.push(next),
@@ -56,7 +59,8 @@ function startLeader() {
     me: 0,
     trust: { allowPlaintext: true },
     raft: raft as unknown as Raft,
-    state: { key: keys[0]!, members: three },
+    state: { key: keys[0]!, members: committed },
+    readiness: { hasBeenReady: true, findProblem: async () => null },
     save: async ({ members }) => void seen.saved.push(members),
     listed,
     mode: "all",
@@ -68,8 +72,8 @@ function startLeader() {
       return { reconnect: () => seen.reconnects++ } as unknown as RaftPeer;
     },
     onRemoved: () => seen.removals++,
-    onFailure: () => {},
-    log: silentLogger,
+    onFailure: ({ name }) => seen.failures.push(name),
+    log: { ...silentLogger, warn: (_, text) => seen.warnings.push(text) },
   });
   for (const id of [1, 2]) peers.connect(id);
   peers.start();
@@ -225,4 +229,32 @@ test("the membership secrets go only to a node whose key is in the committed lis
     undefined,
     three.secrets,
   ]);
+});
+
+test("an introduction keeps committed addresses apart from candidates", async () => {
+  const { peers } = startLeader();
+  const { handshake, heard } = createPeer(1, keys[1]!, three, { addresses: ["moved:1"] });
+  await dial(handshake, peers.handshake, 0);
+  expect(heard[0]!.members!.members).toEqual(three.members);
+  expect(heard[0]!.candidates![1]).toEqual({ id: 1, addresses: ["moved:1", "n1:1"] });
+});
+
+test("the leader warns when a member moves to the address of another", async () => {
+  const { peers, seen } = startLeader();
+  await dial(createPeer(1, keys[1]!, three, { addresses: ["n2:1"] }).handshake, peers.handshake, 0);
+  expect(await eventually("a warning", async () => seen.warnings[0])).toContain(
+    "also the address of node 2",
+  );
+});
+
+test.each([
+  ["another cluster", 1, createCluster(three)],
+  ["its copy", 0, three],
+])("a connection from %s stops only a new sole member", async (_, id, theirs) => {
+  const alone = startLeader({ ...three, members: three.members.slice(0, 1), nextId: 1 });
+  const member = startLeader();
+  for (const { peers } of [alone, member])
+    await connect(createPeer(id, keys[id]!, theirs).handshake, peers.handshake, 0);
+  expect([alone.seen.failures, member.seen.failures]).toEqual([["SplitBrainError"], []]);
+  expect(member.peers.splitBrain).toContain("a node that dials this address");
 });

@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { findConflict } from "../../../cluster/identity/splitBrain.js";
+import { findConflict, mustStop } from "../../../cluster/identity/splitBrain.js";
 import { firstMembers } from "../../../raft/core/members.js";
 
 const self = { id: 0, publicKey: "key 0", incarnation: "now", clusterId: "ours" };
@@ -24,5 +24,21 @@ test.each([
   );
   expect(findConflict(self, members, new Map(Object.entries(found)))?.preventsStart).toBe(
     preventsStart,
+  );
+});
+
+const alone = firstMembers([{ id: 0, addresses: [] }]);
+const grown = { ...alone, nextId: 3 };
+
+test.each([
+  ["stops a node that was never ready", grown, false, 600_000, true, true],
+  ["spares a node that it would have let start", grown, false, 0, false, false],
+  ["spares a node that has been ready", grown, true, 0, true, false],
+  ["stops a sole member in its first minute", alone, true, 59_999, false, true],
+  ["spares a sole member after a minute", alone, true, 60_000, true, false],
+  ["spares a restored sole member", { ...alone, generation: 0 }, true, 0, true, false],
+])("late proof %s", (_, members, hasBeenReady, uptimeMs, preventsStart, stops) => {
+  expect(mustStop({ evidence: "", preventsStart }, { members, hasBeenReady, uptimeMs })).toBe(
+    stops,
   );
 });

@@ -53,6 +53,7 @@ export interface Host {
   started(directory: Directory): void;
   copyStarted(): void;
   exitWith(failure: Error): void;
+  exitOnProbation(error: Error): void;
   exitAsRejected(error: Error): void;
   event(what: string): void;
 }

@@ -124,6 +124,12 @@ export class Machine implements SimNode {
     else this.crash();
   }
 
+  /** The operator keeps the other history. */
+  exitOnProbation(error: Error): void {
+    this.event(error.message);
+    this.decommission();
+  }
+
   exitWith(failure: Error): void {
     const directory = this.directory!;
     const { history, id } = directory;

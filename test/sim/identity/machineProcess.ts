@@ -104,7 +104,12 @@ export class MachineProcess implements SimProcess {
       onRunning: (node, peers, { state }) =>
         this.#guard(() => this.#observe(node, peers, state.key)),
     };
-    const onSplitBrain = (): void => this.#context.count("split brain reported");
+    const onSplitBrain = (): void => {
+      this.#context.count("split brain reported");
+      this.#guard(() =>
+        check(!this.isOnProbation(), `machine ${machine.id} ignores proof of a split brain`),
+      );
+    };
     try {
       await ClusterNode.start(
         {
@@ -132,11 +137,29 @@ export class MachineProcess implements SimProcess {
     const [raft, kvServer] = [node.raft, node.server as KvServer];
     if (this.#machine.setup!.original !== undefined) return this.#machine.copyStarted();
     const directory = this.#context.histories.open(raft.id, key);
-    node.onFailure = (error) => this.#guard(() => this.#machine.exitWith(error));
     kvServer.onApplied = (...it) => this.#guard(() => this.#checkApplied(...it));
     directory.log = raft.consensus.log;
     this.node = { raft, kvServer, peers, directory };
     this.#machine.started(directory);
+    node.onFailure = (error) => this.#guard(() => this.#exit(node, error));
+  }
+
+  /** Whether any proof of a split brain must stop this node, now and for another `ms`. */
+  isOnProbation(ms = 0): boolean {
+    const { peers, directory } = this.node ?? {};
+    const isAlone = peers?.directory.committed.nextId === 1;
+    const isOriginal = directory?.history !== undefined && directory.history.ancestor === undefined;
+    return isAlone && isOriginal && this.#context.clock.now + ms < this.#startedAt + 60_000;
+  }
+
+  #exit({ readiness }: ClusterNode, error: Error): void {
+    const isLateProof =
+      error instanceof SplitBrainError && /belongs to cluster|from a copy/.test(error.message);
+    if (!isLateProof) return this.#machine.exitWith(error);
+    this.#context.count("stopped by late proof");
+    if (this.isOnProbation()) return this.#machine.exitOnProbation(error);
+    check(!readiness.hasBeenReady, `an established node has stopped: ${error.message}`);
+    this.#machine.exitAsRejected(error);
   }
 
   /** Proposes a put. It counts as acknowledged once this process has applied it. */

@@ -25,6 +25,8 @@ const slowLookupMs = 2_500;
 const putIntervalMs = 200;
 /** Time that a cluster has to recover. TCP retransmissions alone can take half of it. */
 const maxRecoveryMs = 60_000;
+/** Time in which a node on a working network must find proof of a split brain. */
+const maxProofMs = 20_000;
 const faultKinds = [
   "crash",
   "crash all",
@@ -478,10 +480,34 @@ export class Machines implements NodeKind<Machine> {
   #checkBootstrap({ setup, id }: Machine, startedAt: number): void {
     this.#context.count("bootstrap");
     // The only entry of a config file is the node itself, even if the file was copied from another machine.
+    // Such a node may bootstrap, but `#checkLateProof` requires it to stop again.
     const peers = setup!.listed.length === 1 ? [] : setup!.listed.filter((at) => at !== id);
     const member = peers.find((at) => this.#machines[at]!.memberSince < startedAt);
     const isAllowed = member === undefined || setup!.newNode === "newCluster";
     check(isAllowed, `machine ${id} bootstrapped although machine ${member} has a cluster`);
+  }
+
+  /** A node that has bootstrapped alone stops if another cluster dials it, or runs at the address in its config file. */
+  async #checkLateProof(): Promise<void> {
+    const hasRival = ({ id, setup, directory }: Machine): boolean =>
+      this.#machines.some(({ id: at, node }) => {
+        if (!node?.directory.history || node.directory.history === directory!.history) return false;
+        const { raft } = node;
+        const isMember = raft.members.members.some(
+          (it) => it.id !== raft.id && this.#getMachine(it).id === id,
+        );
+        return setup!.listed.includes(at) || (isMember && raft.getState().isLeader);
+      });
+    let pending = this.#machines.filter(({ process }) => process?.isOnProbation(maxProofMs));
+    for (let waitedMs = 0; ; waitedMs += 500) {
+      pending = pending.filter((it) => it.process?.isOnProbation() && hasRival(it));
+      if (pending.length === 0) return;
+      check(
+        waitedMs < maxProofMs,
+        `machine ${pending[0]!.id} keeps serving beside another cluster`,
+      );
+      await this.#cluster.runForAsync(500);
+    }
   }
 
   /**
@@ -492,12 +518,16 @@ export class Machines implements NodeKind<Machine> {
     const cluster = this.#cluster;
     for (const machine of this.#machines) this.#correctConfig(machine);
     await cluster.runForAsync(cluster.tuning.faults.maxDurationMs + 1_000);
+    await this.#checkLateProof();
     const findHistory = () => this.#histories.all.findLast((it) => this.#hasQuorum(it));
     if (this.#histories.all.length > 0 && findHistory() === undefined) this.#startOver();
     const acknowledged = new Map(this.#histories.all.map((it) => [it, it.writes.length]));
     for (const until = cluster.clock.now + maxRecoveryMs; cluster.clock.now < until;) {
+      const stops = this.#counts["stopped by late proof"];
       await cluster.runForAsync(500);
       const history = findHistory();
+      if (history === undefined && stops !== this.#counts["stopped by late proof"])
+        this.#startOver();
       if (history === undefined || history.writes.length <= (acknowledged.get(history) ?? 0))
         continue;
       const pending = history.members.members.filter((it) => !this.#isUpToDate(history, it));

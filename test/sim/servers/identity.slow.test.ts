@@ -10,6 +10,8 @@ interface Mix {
   readonly faults: readonly string[];
   /** More than the default for mixes whose races are narrow. */
   readonly seeds?: number;
+  /** The longest time between two faults. Default: 500. */
+  readonly maxIntervalMs?: number;
   readonly tuning?: Partial<ReturnType<typeof Machines.drawTuning>>;
   /** What must have happened in at least one run. */
   readonly expected: readonly string[];
@@ -48,6 +50,21 @@ const mixes: readonly Mix[] = [
     nodes: 1,
     faults: ["join", "join", "lose disk"],
     expected: ["join", "lose the only disk"],
+  },
+  {
+    name: "a founder that loses its disk, and bootstraps again before its peers reach it",
+    nodes: 1,
+    faults: ["join", "slow DNS", "slow DNS", "lose disk"],
+    // A node that is alone needs more than a second to bootstrap.
+    maxIntervalMs: 2_000,
+    tuning: { runMs: 20_000 },
+    expected: ["lose the only disk", "stopped by late proof"],
+  },
+  {
+    name: "a copy of a one-node config file that starts on an empty disk",
+    nodes: 1,
+    faults: ["copied directory", "copied directory", "lose disk"],
+    expected: ["lose the only disk", "stopped by late proof"],
   },
   {
     name: "a lagging node whose peers have all been replaced",
@@ -105,8 +122,8 @@ const mixes: readonly Mix[] = [
 ];
 const maxSeeds = 30;
 
-function run({ nodes, faults: kinds, tuning }: Mix, seed: number) {
-  const faults = { kinds, maxIntervalMs: 500, maxDurationMs: 600, minStableMs: 0 };
+function run({ nodes, faults: kinds, maxIntervalMs = 500, tuning }: Mix, seed: number) {
+  const faults = { kinds, maxIntervalMs, maxDurationMs: 600, minStableMs: 0 };
   return new SimCluster(Machines, seed, { nodes, runMs: 6_000, faults, ...tuning }).run();
 }
 

@@ -9,6 +9,7 @@ import {
   type ClerkError,
   type EmbeddedNode,
 } from "../../../embed/index.js";
+import { diagnose } from "../../../cluster/admin/diagnosis/diagnosis.js";
 import { planInstances, start, whenReady } from "../../embed/instances.js";
 import { eventually } from "../../support/eventually.js";
 import { tempDir } from "../../support/tempDir.js";
@@ -117,4 +118,32 @@ it("a directory with several nodes is rejected", async () => {
   await seed(dataDir);
   await mkdir(path.join(dataDir, "node1"));
   await expect(startNode({ dataDir })).rejects.toThrow(/holds the data of nodes 0, 1/);
+});
+
+it("after volumes have changed addresses, an empty instance replaces the member that now has its address", async () => {
+  const plan = await planInstances(3);
+  const before = await Promise.all(plan.map(start));
+  await before[0]!.clerk.put("x", "kept");
+  await whenReady(before);
+  await Promise.all(before.map((node) => node.close()));
+
+  const moved = plan.map((own, id) => ({ ...own, address: plan[(id + 2) % 3]!.address }));
+  const others = await Promise.all(moved.slice(1).map(start));
+  const findShared = async () =>
+    diagnose(await others[0]!.status(), Date.now()).findings.find(
+      ({ id }) => id === "address-shared",
+    );
+  await eventually("a finding", async () => (await findShared())?.what.endsWith("nodes 0 and 1"));
+  const lost = await start(moved[0]!);
+  await eventually("the new addresses", async () => {
+    const { members } = await lost.clerk.members.list();
+    return members.every(({ id, addresses }) => addresses[0] === moved[id]!.address);
+  });
+
+  await lost.close();
+  await rm(moved[0]!.dataDir, { recursive: true });
+  const empty = await start(moved[0]!);
+  await expectOneCluster([empty, ...others]);
+  expect(empty.id).toBe(0);
+  expect(await findShared()).toBeUndefined();
 });
