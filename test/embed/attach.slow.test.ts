@@ -123,10 +123,23 @@ test("an owner with another protocol version is an error", async () => {
       override Describe() {
         return { protocol_version: 99, proof: "proof" };
       }
+      override async *Watch() {
+        yield { is_open: true };
+      }
     })(),
   );
   await ownDirectory({ dataDir }, "proof", (socket) => provider.accept(socket), silentLogger);
   await expect(startNode({ dataDir })).rejects.toThrow("protocol version 99");
+});
+
+test("only a connection with the token reaches the node", async () => {
+  const dataDir = tempDir();
+  await ownDirectory({ dataDir }, "proof", (socket) => socket.end("accepted"), silentLogger);
+  const owner = readOwnerFile(dataDir);
+  expect(String(await buffer(connectToOwner(dataDir, owner)))).toBe("accepted");
+  expect(await buffer(connectToOwner(dataDir, { ...owner, token: "0".repeat(64) }))).toHaveLength(
+    0,
+  );
 });
 
 test("attaching requires the token, which only the owner's user can read", async () => {

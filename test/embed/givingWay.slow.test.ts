@@ -26,9 +26,9 @@ test("a founder that listens elsewhere gives way, unlike a reachable owner and a
   const [[first, second], [sole]] = [await planInstances(2), await planInstances(1)];
   // These two are older than the owner that gives way, so their time is up first.
   await Promise.all([startProcess(second!), startProcess(sole!)]);
-  const bystanders = [await start(second!), await start(sole!)];
   const [port] = await freePorts(1);
   const visitor = await startProcess({ ...first!, listen: `127.0.0.1:${port}` });
+  const bystanders = [await start(second!), await start(sole!)];
   const web = await start(first!);
   await web.clerk.put("x", "1");
   await visitor.prints("attached");

@@ -23,6 +23,7 @@ export interface Mutant extends Edit {
     | "backup"
     | "store"
     | "requests"
+    | "attach"
     | "replica"
     | "watch"
     | "storage"

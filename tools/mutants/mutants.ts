@@ -1,4 +1,5 @@
 import { accessMutants } from "./accessMutants.js";
+import { attachMutants } from "./attachMutants.js";
 import { clerkMutants } from "./clerkMutants.js";
 import { dataMutants } from "./dataMutants.js";
 import { electionMutants } from "./electionMutants.js";
@@ -37,6 +38,7 @@ export const mutants: readonly Mutant[] = [
   ...storeMutants,
   ...requestMutants,
   ...replicaMutants,
+  ...attachMutants,
   ...watchMutants,
   ...dataMutants,
   ...operatorMutants,

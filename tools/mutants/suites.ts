@@ -68,6 +68,11 @@ const suites: Readonly<Record<Layer, Readonly<Record<SuiteName, readonly string[
       "test/kvserver/requests/largeRequests.slow.test.ts",
     ],
   },
+  attach: {
+    seeds: [],
+    scenarios: ["test/embed/attach.slow.test.ts", "test/embed/root.slow.test.ts"],
+    rules: ["test/embed/turn.test.ts"],
+  },
   replica: { seeds: [], scenarios: [], rules: ["test/embed/machine/stateMachine.slow.test.ts"] },
   watch: {
     seeds: ["test/kvserver/watch/seeds.test.ts"],
