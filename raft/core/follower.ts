@@ -71,7 +71,8 @@ function backtrack(log: RaftLog, prevLogIndex: number): number {
 
 /**
  * Compares an entry of the current leader with the committed part of `log`. They can differ only if a data directory
- * was rolled back or copied. Carrying on would then splice two histories.
+ * was rolled back or copied, or if a C++ node has helped to elect a leader that lacks entries which it had
+ * acknowledged. Carrying on would then splice two histories.
  * @throws SplitBrainError
  */
 export function checkCommitted(log: RaftLog, index: number, term: number): void {

@@ -14,6 +14,8 @@ export interface PeerPolicy {
   readonly raisesVersion: boolean;
   /** If true, no leader ever overwrites a committed entry, so a restarted node may rely on its `CommitHint`. */
   readonly commitsAreFinal: boolean;
+  /** Returns the term after `term` in which node `id` campaigns. All member IDs are below `nextId`. */
+  nextTerm(term: number, id: number, nextId: number): number;
   /** Called when `leader` is seen as the leader of `term`. At startup, `leader` is -1 (unknown). */
   leaderSeen(leader: number, term: number): void;
   /** Called when the process of node `id` has exited. */
@@ -25,6 +27,7 @@ export const plainPolicy: PeerPolicy = {
   preVotesAtStart: true,
   raisesVersion: true,
   commitsAreFinal: true,
+  nextTerm: (term) => term + 1,
   leaderSeen() {},
   peerDown() {},
 };

@@ -314,12 +314,10 @@ export class RaftCore {
       this.#outbox.reply(replyTo, reply, this.#hardStateUnsaved);
       return;
     }
-    if (this.#peerPolicy.commitsAreFinal) {
-      checkCommitted(this.log, request.prevLogIndex, request.prevLogTerm);
-      for (const { index, term, type, command } of request.entries) {
-        checkCommitted(this.log, index, term);
-        if (type === EntryType.members) checkTerms(this.log, decodeMembers(command), index);
-      }
+    checkCommitted(this.log, request.prevLogIndex, request.prevLogTerm);
+    for (const { index, term, type, command } of request.entries) {
+      checkCommitted(this.log, index, term);
+      if (type === EntryType.members) checkTerms(this.log, decodeMembers(command), index);
     }
     const result = appendToLog(this.log, request);
     this.#handleAdmission(request, result.success);
@@ -612,7 +610,8 @@ export class RaftCore {
   #startElection(leadershipTransfer: boolean): void {
     this.#currentRole = "candidate";
     this.#leaderId = -1;
-    this.#currentTerm++;
+    const { nextId } = this.#configuration.record;
+    this.#currentTerm = this.#peerPolicy.nextTerm(this.#currentTerm, this.id, nextId);
     this.#votedFor = this.id;
     this.#hardStateDirty = true;
     this.#preVote = null;

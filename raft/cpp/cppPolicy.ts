@@ -30,6 +30,16 @@ export class CppPolicy implements PeerPolicy {
     return new CppProgress(id, log, limits, now);
   }
 
+  /**
+   * Assigns terms to nodes round-robin, starting with term 1 for node 0. A restarted C++ node may vote twice in a term.
+   * If it elected two nodes in that term, their entries would have equal indexes and terms, and `checkCommitted` could
+   * not tell the two histories apart.
+   */
+  nextTerm(term: number, id: number, nextId: number): number {
+    const skipped = (id + nextId - (term % nextId)) % nextId;
+    return term + 1 + skipped;
+  }
+
   leaderSeen(leader: number, term: number): void {
     this.#leader = leader;
     this.#leaderTerm = term;

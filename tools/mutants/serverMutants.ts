@@ -141,6 +141,22 @@ export const serverMutants: readonly Mutant[] = [
     to: "",
   },
   {
+    name: "mixed cluster: contradiction ignored",
+    breaks: "a follower splices two histories after a C++ node has lost its log",
+    layer: "splitBrain",
+    file: "raft/core/raftCore.ts",
+    from: "checkCommitted(this.log, index, term);",
+    to: "if (this.#peerPolicy.commitsAreFinal) checkCommitted(this.log, index, term);",
+  },
+  {
+    name: "mixed cluster: terms are shared",
+    breaks: "a C++ node that votes twice elects two leaders whose entries look alike",
+    layer: "splitBrain",
+    file: "raft/cpp/cppPolicy.ts",
+    from: "return term + 1 + skipped;",
+    to: "return term + 1;",
+  },
+  {
     name: "term IDs not compared",
     breaks: "a follower splices two histories that have used the same terms",
     layer: "splitBrain",

@@ -92,6 +92,7 @@ const suites: Readonly<Record<Layer, Readonly<Record<SuiteName, readonly string[
       "test/cluster/identity/splitBrain.test.ts",
       "test/raft/core/termHistory.test.ts",
       "test/raft/core/paperReplication.test.ts",
+      "test/raft/cpp/lostWrites.test.ts",
     ],
   },
   rpc: {

@@ -20,7 +20,7 @@ import { ElectionCluster, replyToCppLeader } from "./cppElections.js";
 import { CppNode } from "./cppNode.js";
 import { getSampleSize } from "../../support/thorough.js";
 
-/** A leader whose followers may be C++ nodes. */
+/** A leader whose followers may be C++ nodes. Its term is 1, 4, 7, etc.: see `CppPolicy.nextTerm`. */
 function leader(terms: readonly number[] = [], setup = {}): TestNode {
   return new TestNode({ peerPolicy: new CppPolicy(), entries: createLog(terms), ...setup }).elect();
 }
@@ -126,7 +126,7 @@ test("leaderCommit never exceeds the request's last entry, since a C++ node woul
   const [first, second] = node.appends();
   node.acknowledge(second!);
   expect(node.core.log.commitIndex).toBe(4);
-  node.core.appendEntriesReplied(1, first!.context, mismatch(2, 2));
+  node.core.appendEntriesReplied(1, first!.context, mismatch(4, 2));
   expect(sentTo1(node)).toEqual(["1+1 c2"]);
 });
 
@@ -138,7 +138,7 @@ describe("after a lost reply", () => {
     node.elapse(heartbeatMs);
     const [probe] = to(node.appends(), 1);
     expect(probe!.request).toMatchObject({ prevLogIndex: 4, entries: [] });
-    node.core.appendEntriesReplied(1, probe!.context, mismatch(2, 2));
+    node.core.appendEntriesReplied(1, probe!.context, mismatch(4, 2));
     expect(sentTo1(node)).toEqual(["1+3 c0"]);
   });
 
@@ -188,8 +188,8 @@ test("heartbeats to a follower that awaits a snapshot use the leader's last inde
   const [first, second] = node.appends();
   node.acknowledge(second!);
   node.core.compact(4);
-  node.core.appendEntriesReplied(1, first!.context, mismatch(2, 2));
-  expect(node.settle().snapshots).toEqual([{ to: 1, term: 2 }]);
+  node.core.appendEntriesReplied(1, first!.context, mismatch(4, 2));
+  expect(node.settle().snapshots).toEqual([{ to: 1, term: 4 }]);
   node.elapse(heartbeatMs);
   expect(sentTo1(node)).toEqual(["5+0 c5"]);
 });
@@ -301,7 +301,7 @@ describe("in a pre-vote, a C++ node", () => {
     node.elapse(350);
     expect(node.vote(requestVote(5, 2)).voteGranted).toBe(false);
     expect(preVote(follower, { 2: 5 })).toBe("candidate");
-    expect(node.core.term).toBe(6);
+    expect(node.core.term).toBe(7);
   });
 
   test("in a newer term causes this node to adopt the term and retry", () => {
@@ -309,7 +309,7 @@ describe("in a pre-vote, a C++ node", () => {
     const { node } = follower;
     expect(preVote(follower, { 2: 5 })).toBe("follower");
     expect(preVote(follower, { 2: 5 })).toBe("candidate");
-    expect(node.core.term).toBe(6);
+    expect(node.core.term).toBe(7);
   });
 
   test("in an older term counts as a grant, since it is not following the current leader", () => {
@@ -321,8 +321,8 @@ describe("in a pre-vote, a C++ node", () => {
     const { node } = follower;
     node.core.peerDown(1);
     expect(preVote(follower, { 2: 4 })).toBe("candidate");
-    expect(preVote(follower, { 2: 5 })).toBe("candidate");
-    expect(node.core.term).toBe(6);
+    expect(preVote(follower, { 2: 7 })).toBe("candidate");
+    expect(node.core.term).toBe(10);
   });
 });
 
