@@ -57,7 +57,7 @@ const flags = {
   "-n, --nodes <n>":
     "create FILE (which must not exist) with N nodes on free local ports, and run them",
   "--new-cluster": `bootstrap a new cluster once a majority of the nodes are up, instead of all of
-    them. For the first start only`,
+    them. Required with a minority of C++ nodes. Never use it once the cluster has held data`,
   "--rebuild": `quarantine the node's data and fetch it from its peers; requires -i or --join,
     and all other nodes to be running`,
   ...joinFlags,

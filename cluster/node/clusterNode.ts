@@ -18,6 +18,7 @@ import { createAuthenticator } from "../accessPolicy.js";
 import { BackupSchedule } from "../backup/backupSchedule.js";
 import { createOpaqueFormat } from "../backup/opaqueFormat.js";
 import { StateDivergedError } from "../replica/stateChecks.js";
+import { adviseNewCluster } from "../newClusterAdvice.js";
 import type { ReplicaServer } from "../replicaServer.js";
 import type { NodeSettings } from "../settings.js";
 import type { Application, OpenPort } from "./application.js";
@@ -30,7 +31,7 @@ import { knownVersion, nativePeerMode } from "./peerMode.js";
 import type { Problem } from "../../proto/problem.js";
 import { NodeHealth, Readiness } from "./readiness.js";
 import { isLoopback } from "../../lib/address.js";
-import { delay, realEnvironment, type RaftEnvironment } from "../../lib/environment.js";
+import { delay, realEnvironment, type RaftEnvironment, type Timer } from "../../lib/environment.js";
 import { nodeFs } from "../../lib/nodeFs.js";
 import { SplitBrainError } from "../../lib/splitBrainError.js";
 import { watchShortage } from "../../lib/shortage.js";
@@ -83,6 +84,7 @@ const maxHandoverMs = 500;
 const drainPollMs = 50;
 /** Grace period for in-flight calls at shutdown. */
 const closeGraceMs = 1_000;
+const newClusterAdviceIntervalMs = 5_000;
 
 /** A complete node: storage, Raft, the application's server and the ports. */
 export class ClusterNode<Server extends ReplicaServer = ReplicaServer> {
@@ -97,6 +99,7 @@ export class ClusterNode<Server extends ReplicaServer = ReplicaServer> {
   #backups: BackupSchedule | null = null;
   #extraPort: OpenPort | null = null;
   #unwatchShortage: (() => void) | null = null;
+  #cancelAdvice: Timer | null = null;
   #health = new HealthService();
   #stopping: Promise<void> | null = null;
   #onFailure: ((error: Error) => void) | null = null;
@@ -300,7 +303,7 @@ export class ClusterNode<Server extends ReplicaServer = ReplicaServer> {
       this.#persister,
       this.server.applyChan,
     );
-    if (!mode.isNative) return;
+    if (!mode.isNative) return this.#scheduleNewClusterAdvice(log);
     peers.start();
     config.simulation?.onRunning(this, peers, storage);
     if (config.simulation !== undefined) return;
@@ -325,6 +328,19 @@ export class ClusterNode<Server extends ReplicaServer = ReplicaServer> {
       getSecret: () => peers.directory.secret,
       getMetrics: () => this.getMetrics(),
       log,
+    });
+  }
+
+  /** Warns periodically while this node is empty, can't vote and knows no leader that could admit it. */
+  #scheduleNewClusterAdvice(log: Logger): void {
+    this.#cancelAdvice = this.server.environment.setTimer(newClusterAdviceIntervalMs, () => {
+      const { raft } = this;
+      if (!raft.isJoining || raft.status().lastLogIndex > 0) return;
+      if (raft.leaderId === undefined) {
+        const problem = "no leader is known, and this node can't vote because it has no data";
+        log.warn({ node: raft.id }, `${problem}. ${adviseNewCluster("this node")}`);
+      }
+      this.#scheduleNewClusterAdvice(log);
     });
   }
 
@@ -364,6 +380,7 @@ export class ClusterNode<Server extends ReplicaServer = ReplicaServer> {
   }
 
   async #shutDown(): Promise<void> {
+    this.#cancelAdvice?.();
     this.#health.shutdown();
     if (this.raft.isRunning) await this.server.drain();
     await this.#admin?.stop();

@@ -33,7 +33,7 @@ import type { PeerMode } from "./peerMode.js";
 /**
  * Startup mode for a node with an empty data directory.
  * - "join": join the cluster of the other nodes, or bootstrap one if they are all reachable and empty.
- * - "newCluster": like "join", but a majority is enough to bootstrap. With C++ nodes: vote immediately.
+ * - "newCluster": like "join", but a majority is enough to bootstrap. With C++ nodes: vote while the log is empty.
  * - "rebuild": quarantine the old directory, and fetch the data from the cluster again.
  */
 export type StartMode = "join" | "newCluster" | "rebuild";

@@ -109,10 +109,9 @@ export class NodeCredentials implements ChannelCredentials {
     if (status === RpcStatus.UNAVAILABLE || status === RpcStatus.CANCELLED) return;
     const timedOut = status === RpcStatus.DEADLINE_EXCEEDED;
     if (reason === "noCluster" || (timedOut && this.#options.maybeCppNode === true)) return;
-    const hint = timedOut ? "; if the peer is a C++ node, set commandCodec=boost" : "";
     const node = this.#member;
     const who = node === null ? "a node" : `node ${node}`;
-    this.#warnings.add({ node }, `authentication with ${who} failed: ${message}${hint}`);
+    this.#warnings.add({ node }, `authentication with ${who} failed: ${message}`);
   }
 }
 

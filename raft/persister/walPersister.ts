@@ -16,7 +16,7 @@ import {
 } from "./storageIdentity.js";
 import type { LogPosition } from "./log/batchQueue.js";
 import { LogIndex } from "./log/logIndex.js";
-import { LogRecovery, type RecoveredLog, type StorageLog } from "./log/logRecovery.js";
+import { LogRecovery, type StorageLog } from "./log/logRecovery.js";
 import { segmentHeaderBytes, segmentSequence } from "./log/segment.js";
 import { checkSegmentBytes, SegmentFiles } from "./log/segmentFiles.js";
 import { AdaptiveSync, type SyncPolicy } from "./log/syncPolicy.js";
@@ -39,7 +39,7 @@ export interface WalPersisterOptions extends Partial<StorageOptions> {
   /** The node's member ID. A directory can be opened only with the ID that created it. */
   readonly nodeId: number;
   /**
-   * If true, a node with a new data directory may vote immediately. Use this only for the first start of a new cluster:
+   * If true, a node without entries or a snapshot may vote immediately. Use this only to start a new cluster:
    * a node that has lost its disk has also lost its votes and acknowledgments, and must not vote. Default: false, so
    * the node votes only after it has confirmed that the whole cluster is new, or after a leader has caught it up.
    */
@@ -276,7 +276,10 @@ export class WalPersister implements Persister {
       const { position, index } = found;
       const wal = new Wal(storageId, position, index, files, settings.syncPolicy, latch, options);
       if (logIsObsolete && snapshot !== null) await wal.reset(snapshot);
-      const hardState = settings.newNodeVotes ? votingIfBlank(found) : found.hardState;
+      const isEmpty = snapshot === null && found.last.index === 0;
+      // An earlier start may have set the joining flag, and may have adopted the term of a candidate.
+      const { term, votedFor } = found.hardState;
+      const hardState = settings.newNodeVotes && isEmpty ? { term, votedFor } : found.hardState;
       const recovered = { hardState, snapshot, evicted, entries, commitHint: position.commitHint };
       await reserve.start();
       return new WalPersister({
@@ -325,13 +328,6 @@ export class WalPersister implements Persister {
 function inBackground(ms: number, task: () => void): () => void {
   const timer = setInterval(task, ms).unref();
   return () => clearInterval(timer);
-}
-
-/**
- * Returns the hard state without the joining flag if the directory is still unused. An earlier start may have set it.
- */
-function votingIfBlank({ hardState, last }: RecoveredLog): HardState {
-  return hardState.term === 0 && last.index === 0 ? emptyHardState : hardState;
 }
 
 /** Returns the directory's identity. Initializes a new directory with an identity and its first segment. */

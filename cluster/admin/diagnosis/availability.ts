@@ -5,6 +5,7 @@ import {
   type NodeStatusReply,
   type NodeStatus,
 } from "../../../proto/nodeStatus.js";
+import { adviseNewCluster } from "../../newClusterAdvice.js";
 import type { Finding } from "../apiTypes.js";
 import { describeExpired } from "./certificates.js";
 import { findCause } from "./connectionErrors.js";
@@ -83,6 +84,15 @@ function describeNoLeader(
     what: "The cluster has no leader and is unavailable",
     remedy: "Resolve the other findings. A leader will then be elected automatically",
   } as const;
+  const mayBeNewMixedCluster = reports.every(
+    ({ status }) => status.allowsCppNodes && status.lastLogIndex === 0,
+  );
+  if (joining.length > 0 && mayBeNewMixedCluster)
+    return {
+      ...finding,
+      why: `no data on ${formatNodes(joining)}. In a cluster with C++ nodes, an empty node does not vote, because it can't tell a new cluster from a lost disk`,
+      remedy: adviseNewCluster(formatNodes(joining)),
+    };
   const awaited = voters.filter((id) =>
     joining.some((from) => reachability.reaches(from, id) === false),
   );

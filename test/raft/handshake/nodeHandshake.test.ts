@@ -338,6 +338,7 @@ test("a peer that never responds is logged, unless it may be a C++ node", async 
     await expect(credentials.authenticate(silent)).rejects.toThrow("no reply in time");
   }
   expect(warnings).toEqual([expect.stringContaining("authentication with node 2 failed")]);
+  expect(warnings[0]).not.toContain("commandCodec");
 });
 
 test.each([

@@ -61,6 +61,20 @@ describe("recovery", () => {
     expect(voter.recovered.hardState).toEqual({ term: 0, votedFor: -1 });
   });
 
+  test.each(["nothing", "an entry", "a snapshot"])(
+    "lets a joining node vote at a restart with newNodeVotes only if it is empty: it has %s",
+    async (content) => {
+      const first = await open(disk, { newNodeVotes: false });
+      const vote = { term: 7, votedFor: 2 };
+      const hardState = { ...vote, joining: true };
+      await save(first, { hardState, entries: content === "an entry" ? [entry(1, 1)] : [] });
+      if (content === "a snapshot") await writeSnapshot(first, { index: 20, term: 1 });
+      await first.close();
+      const { recovered } = await open(disk, { newNodeVotes: true });
+      expect(recovered.hardState).toEqual(content === "nothing" ? vote : hardState);
+    },
+  );
+
   test("works on the real file system", async () => {
     const folder = tempDir();
     const path = join(folder, "a", "b");

@@ -4,10 +4,11 @@ import { command as doctor } from "../../../cli/doctor.js";
 import { command as member } from "../../../cli/member.js";
 import { command as status } from "../../../cli/status.js";
 import type { Command } from "../../../cli/commandLine.js";
-import { waitTimeoutMs } from "../../support/eventually.js";
+import { eventually, waitTimeoutMs } from "../../support/eventually.js";
 import { runInTerminal, type CommandResult } from "../../support/terminal.js";
 import { type Kind, type ProcessCluster } from "../../support/processCluster.js";
-import { createMixedCluster, getNodeIds } from "./mixedCluster.js";
+import { createProcesses } from "../../support/fixtures.js";
+import { cppStartSettings, createMixedCluster, getNodeIds } from "./mixedCluster.js";
 
 let cluster: ProcessCluster;
 
@@ -63,4 +64,21 @@ it("a cluster of only C++ nodes is healthy", async () => {
   await expectOutput(doctor, [], 0, "C++ implementation detected on nodes 0, 1 and 2");
   await expectOutput(member, ["list"], 0, "3 of 3 voters are reachable");
   expect(cluster.unexpectedExits).toEqual([]);
+});
+
+it("advises --new-cluster for a new mixed cluster, and a restart with it elects a leader", async () => {
+  cluster = await createProcesses(["js", "js", "cpp"], ["commandCodec=boost", ...cppStartSettings]);
+  for (const id of [2, 0]) cluster.start(id);
+  await eventually(
+    "the C++ node to campaign",
+    async () => ((await cluster.status(0))?.term ?? 0) > 0,
+  );
+  cluster.start(1);
+  await cluster.logs(0, "--new-cluster");
+  await expectOutput(doctor, [], 1, "--new-cluster");
+
+  for (const id of [0, 1]) await cluster.stop(id, "SIGTERM");
+  for (const id of [0, 1]) cluster.start(id, ["--new-cluster"]);
+  await cluster.client.put("key", "value");
+  expect(await cluster.client.get("key")).toBe("value");
 });

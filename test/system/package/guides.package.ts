@@ -15,6 +15,10 @@ const inContainers = "run in containers by test:ecosystem";
 const exemptBlocks: Record<string, Record<string, string>> = {
   "README.md": { "npm ci": "for a clone of the repository" },
   "docs/evidence/performance.md": { "benchmark put": "run by the benchmark that writes the page" },
+  "docs/reference/interop.md": {
+    "--new-cluster": "part of a procedure that needs the C++ original",
+    singleNode: "needs the C++ original",
+  },
   "docs/guides/admin-ui.md": { "ssh -L": "needs an SSH server" },
   "docs/guides/deploying.md": {
     "podman build": inContainers,

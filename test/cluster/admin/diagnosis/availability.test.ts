@@ -179,3 +179,26 @@ it("never advises restarting a node that may be a C++ node", () => {
   expect(findings[0]!.remedy).toContain("a restart erases the data of a C++ node");
   expect(findings[0]!.remedy).not.toMatch(/then restart it/i);
 });
+
+describe("empty nodes in a mixed cluster", () => {
+  const empty = {
+    ...follower,
+    allowsCppNodes: true,
+    joining: true,
+    term: 5,
+    commitIndex: 0,
+    lastLogIndex: 0,
+  };
+
+  it.each([0, 5])("are advised to use --new-cluster, with a warning, in term %i", (term) => {
+    const nodes = createStatuses(3, { ...empty, term }, { ...empty, term }, rejected);
+    expect(diagnose(nodes, 0).findings[0]!.remedy).toMatch(
+      /nodes 0 and 1 with --new-cluster.*can lose/,
+    );
+  });
+
+  it("are not if another node has data", () => {
+    const nodes = createStatuses(3, empty, { ...follower, allowsCppNodes: true }, rejected);
+    expect(judge(nodes).ids).toContain("no-leader");
+  });
+});
