@@ -31,14 +31,14 @@ async function findRootFiles(dataDir: string): Promise<string> {
 describe.runIf(isRoot)("root", () => {
   test("can't open the store of another user", async () => {
     const dataDir = await createStore();
-    const refusal = { code: "WRONG_USER", message: expect.stringContaining(advice) as string };
+    const denial = { code: "WRONG_USER", message: expect.stringContaining(advice) as string };
     const directory = path.join(dataDir, "node0");
-    await expect(WalPersister.open(directory, { nodeId: 0 })).rejects.toMatchObject(refusal);
-    await expect(startNode({ dataDir })).rejects.toMatchObject(refusal);
+    await expect(WalPersister.open(directory, { nodeId: 0 })).rejects.toMatchObject(denial);
+    await expect(startNode({ dataDir })).rejects.toMatchObject(denial);
     expect(await findRootFiles(dataDir)).toBe("");
   });
 
-  test("is refused by the server, and by each command that locks a store", async () => {
+  test("is rejected by the server, and by each command that locks a store", async () => {
     const [dataDir, scratch] = [await createStore(), tempDir()];
     const directory = path.join(dataDir, "node0");
     const [port] = await freePorts(1);
@@ -77,7 +77,7 @@ describe.runIf(isRoot)("root", () => {
     expect(await findRootFiles(dataDir)).toBe("");
   });
 
-  test("is the only user who is refused, so a group can share a volume", async () => {
+  test("is the only user who is rejected, so a group can share a volume", async () => {
     const dataDir = await createStore();
     await execute("chmod", ["-R", "g+rwX", dataDir]);
     await startProcess({ dataDir }, "owner", becomeUser(5001));

@@ -35,7 +35,7 @@ export const attachMutants: readonly Mutant[] = [
     to: "false",
   },
   {
-    name: "attach: root refused",
+    name: "attach: root rejected",
     breaks: "root can't attach to the running node of another user",
     layer: "attach",
     file: "embed/memberNode.ts",
