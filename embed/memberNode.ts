@@ -3,7 +3,7 @@ import { callMethod } from "../clerk/clusterMembers.js";
 import { backoffMs } from "../lib/backoff.js";
 import { ConfigError } from "../lib/configError.js";
 import { getErrorCode, getErrorMessage, asError } from "../lib/errors.js";
-import type { Logger } from "../lib/logger.js";
+import { guardLogger, type Logger } from "../lib/logger.js";
 import { StorageError } from "../lib/storageError.js";
 import { checkStoreUser } from "../lib/storeUser.js";
 import { findShortage } from "../lib/shortage.js";
@@ -157,7 +157,10 @@ export class MemberNode extends SharedNode {
     this.#turn.onGaveWay();
     const advice =
       "check that the peers are running, that its address leads to this process, and that the secret or certificate is right";
-    log?.warn({}, `no peer has connected to the node, so another process takes it over: ${advice}`);
+    guardLogger(log).warn(
+      {},
+      `no peer has connected to the node, so another process takes it over: ${advice}`,
+    );
   }
 
   /** Follows the node's state until the connection ends. Resolves to false if no owner has responded. */

@@ -12,7 +12,7 @@ import { codedError, getErrorCode, getErrorMessage } from "../lib/errors.js";
 import type { Logger } from "../lib/logger.js";
 import { systemError } from "../lib/storageError.js";
 import { packageVersion } from "../lib/version.js";
-import { findShortage, retryShortages } from "../lib/shortage.js";
+import { findShortage } from "../lib/shortage.js";
 import type { WorkerOptions } from "./options.js";
 import { decodeError, encodeError } from "./workerData.js";
 
@@ -63,11 +63,11 @@ export async function ownDirectory(
     optionsHash: hashOptions(options),
   };
   try {
-    await retryShortages(() => {
-      rmSync(getPath(dataDir), { force: true });
-      writeFileSync(getPath(dataDir), JSON.stringify(owner), { flag: "wx", mode: 0o600 });
-    });
+    rmSync(getPath(dataDir), { force: true });
+    writeFileSync(getPath(dataDir), JSON.stringify(owner), { flag: "wx", mode: 0o600 });
   } catch (error) {
+    const failure = systemError(error, "write", getPath(dataDir));
+    if (failure.code === "IO") throw failure;
     // A node must be able to start on a full disk, so that data can be deleted.
     log.warn({}, `other processes can't attach to ${dataDir}: ${getErrorMessage(error)}`);
   }

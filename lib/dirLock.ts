@@ -28,6 +28,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { getErrorCode } from "./errors.js";
 import { StorageError } from "./storageError.js";
 import { checkStoreUser } from "./storeUser.js";
+import { retryShortages } from "./shortage.js";
 
 type Release = () => Promise<void>;
 type Accept = (socket: Socket) => void;
@@ -89,7 +90,7 @@ async function contend(directory: string, short: string, accept: Accept): Promis
   const close = await listen(join(short, own), accept);
   const release = async (): Promise<void> => {
     await close();
-    rmSync(join(directory, own), { force: true });
+    await retryShortages(() => rmSync(join(directory, own), { force: true }));
   };
   try {
     for (const name of readdirSync(directory)) {
