@@ -4,13 +4,15 @@ import { isLoopbackHost } from "../lib/address.js";
 import { loadSharedSecret } from "../lib/secretFile.js";
 import { type SharedSecret, createSecretTls, serverName } from "../rpc/tls/sharedSecret.js";
 import { exitCodes, parseInteger, UsageError, type Command } from "./commandLine.js";
+import { reachAllMembers } from "./openClerk.js";
 
 const description = `Lets a browser or Prometheus use the admin port of a cluster with a shared
-secret. It contacts no node. URL is where you reach the admin port (default:
-http://127.0.0.1:30016). A browser on another machine needs a tunnel, such as
-"ssh -L". Prometheus on another machine uses https.`;
+secret. URL is where you reach the admin port (default: http://127.0.0.1:30016).
+A browser on another machine needs a tunnel, such as "ssh -L". Prometheus on
+another machine uses https.`;
 
 const flags = {
+  "-f, --file <dir>": "take the secret from the running embedded node with this dataDir",
   "--minutes <n>": "how long the link works, up to 1440 (default 15)",
   "--secret-file <file>": "file with the cluster's shared secret (default: the value of KV_SECRET)",
 } as const;
@@ -31,9 +33,12 @@ export const command: Command<typeof flags> = {
     },
   },
   async run(values, [action, address = "http://127.0.0.1:30016"], terminal) {
-    const secret = await loadSharedSecret(values.secretFile, terminal.env);
+    const [, { env }] = await reachAllMembers(values, terminal);
+    const secret = await loadSharedSecret(values.secretFile, env);
     if (secret === undefined)
-      throw new UsageError("missing secret: use --secret-file FILE or set KV_SECRET");
+      throw new UsageError(
+        "missing secret: use --secret-file FILE, set KV_SECRET, or use -f with the dataDir of an embedded node that has a secret",
+      );
     if (!/^https?:\/\//.test(address) || !URL.canParse(address))
       throw new UsageError(`expected a URL such as http://127.0.0.1:30016, not "${address}"`);
     const url = new URL(address);

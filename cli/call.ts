@@ -36,12 +36,14 @@ import {
   Metadata,
 } from "../rpc/index.js";
 import { streamsReplies, streamsRequests } from "../rpc/service.js";
-import { parseTimeout } from "./openClerk.js";
+import { openLocalChannel } from "../embed/localClerk.js";
+import { findLocalRoute, isDirectory, parseTimeout } from "./openClerk.js";
 
 /** Maximum size of one JSON request on standard input. */
 const maxRequestJsonBytes = 16 * 1024 * 1024;
 
-const description = `Inspects or calls a server. The target and its argument are one of:
+const description = `Inspects or calls a server, or the embedded node whose dataDir is DIR. The
+target and its argument are one of:
 
   list [SERVICE]         list the services, or the methods of one
   describe [NAME]        print a service, message or enum in .proto syntax
@@ -78,7 +80,7 @@ type CallFlags = Values<typeof flags>;
 
 export const command: Command<typeof flags> = {
   name: "npx mprpc-raft call",
-  operands: "<host:port> <target> [argument]",
+  operands: "<host:port|dir> <target> [argument]",
   description,
   notes,
   flags,
@@ -87,10 +89,7 @@ export const command: Command<typeof flags> = {
       timeoutMs: parseTimeout(values).timeoutMs,
       metadata: parseMetadata(values.metadata),
     };
-    const tls = await readTls(values);
-    const server = parseAddress(address);
-    if (server === null) throw new UsageError(`invalid address ${address}: expected HOST:PORT`);
-    const channel = new MprpcChannel({ ...server, ...(tls && { tls }) });
+    const channel = await openChannel(address, values);
     const caller = new Caller(channel, values, options, terminal);
     try {
       if (target === "list") await caller.list(argument);
@@ -243,6 +242,16 @@ function parseMetadata(pairs: readonly string[]): Metadata {
     }
   }
   return metadata;
+}
+
+async function openChannel(address: string, values: CallFlags): Promise<MprpcChannel> {
+  const tls = await readTls(values);
+  const server = parseAddress(address);
+  if (server !== null) return new MprpcChannel({ ...server, ...(tls && { tls }) });
+  if (isDirectory(address)) return openLocalChannel(findLocalRoute(address));
+  throw new UsageError(
+    `invalid address ${address}: expected HOST:PORT, or the dataDir of an embedded node`,
+  );
 }
 
 async function readTls(values: CallFlags): Promise<ClientTlsOptions | undefined> {

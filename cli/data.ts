@@ -8,6 +8,7 @@ import { list } from "./data/list.js";
 import { recover } from "./data/recover.js";
 import { verify, verifyBackup } from "./data/verify.js";
 import { Interrupted, type DataContext } from "../cluster/backup/dataContext.js";
+import { findNodeDirectory } from "../cluster/backup/inspectDirectory.js";
 import { storageExitCode } from "./server/storageExitCode.js";
 import { kvFormat } from "../kvserver/backup/kvFormat.js";
 import {
@@ -22,7 +23,10 @@ import {
 import { nodeFs } from "../lib/nodeFs.js";
 
 const description = `Inspects and exports the data directory of a stopped node. The directory is not
-modified, but it is locked, so the node can't start until the command exits.`;
+modified, but it is locked, so the node can't start until the command exits.
+
+DIR is the dataDir of an embedded node, or the --data-dir of a server. If
+several nodes share it, name the subdirectory of one, such as data/node0.`;
 
 const notes = `Dumps show printable ASCII as is, and all other bytes as \\xNN.
 
@@ -116,16 +120,18 @@ export function createDataContext(
   };
 }
 
-function runOne(
+async function runOne(
   [name, first = "", second = ""]: readonly string[],
   values: Values<typeof flags>,
   context: DataContext,
 ): Promise<number> {
   const json = values.json === true;
-  if (name === "list") return list(first, json, context);
+  const findDirectory = (): Promise<string> => findNodeDirectory(context.fs, first);
+  if (name === "list") return list(await findDirectory(), json, context);
   if (name === "verify") {
-    const isFile = statSync(first, { throwIfNoEntry: false })?.isFile() === true;
-    return (isFile ? verifyBackup : verify)(first, json, kvFormat, context);
+    if (statSync(first, { throwIfNoEntry: false })?.isFile() === true)
+      return verifyBackup(first, json, kvFormat, context);
+    return verify(await findDirectory(), json, kvFormat, context);
   }
   if (name === "dump") {
     const { from, to, keys = false, state = false } = values;
@@ -134,10 +140,12 @@ function runOne(
         "--state can't be combined with --from or --to: a snapshot has no log entries",
       );
     const range = { from: parseIndex("--from", from) ?? 0, to: parseIndex("--to", to) ?? Infinity };
-    return dump({ directory: first, ...range, keysOnly: keys, state }, kvFormat, context);
+    const directory = await findDirectory();
+    return dump({ directory, ...range, keysOnly: keys, state }, kvFormat, context);
   }
   const { throughLog = false, force = false } = values;
-  return exportState({ directory: first, file: second, throughLog, force }, kvFormat, context);
+  const directory = await findDirectory();
+  return exportState({ directory, file: second, throughLog, force }, kvFormat, context);
 }
 
 function parseIndex(flag: string, text: string | undefined): number | undefined {

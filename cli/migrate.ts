@@ -1,7 +1,7 @@
 /** `mprpc-raft migrate`: migrates and verifies the data of a C++ cluster. */
 import { readFile } from "node:fs/promises";
 import { Clerk } from "../clerk/index.js";
-import { inspect } from "../cluster/backup/inspectDirectory.js";
+import { findNodeDirectory, inspect } from "../cluster/backup/inspectDirectory.js";
 import { replayLog } from "../kvserver/backup/kvFormat.js";
 import { decodeBoostOp } from "../kvserver/state/cpp/boostOp.js";
 import type { KvStateMachine } from "../kvserver/state/kvStateMachine.js";
@@ -124,7 +124,7 @@ async function check(
   { repair = false }: Values<typeof flags>,
   terminal: Terminal,
 ): Promise<number> {
-  const { keys, machine } = await readLog(directory);
+  const { keys, machine } = await readLog(await findNodeDirectory(nodeFs, directory));
   await requireCppLeader(clerk);
   const differing: { key: Uint8Array; served: Uint8Array }[] = [];
   for (const key of keys) {

@@ -62,7 +62,7 @@ export async function withClerk<T>(
   const security = await loadSecurity(values, env);
   const options = { ...settings, ...parseTimeout(values) };
   const clerk = isDirectory(configPath)
-    ? openDirectory(path.resolve(configPath), { login: security.login, ...options })
+    ? new LocalClerk(findLocalRoute(configPath), { login: security.login, ...options })
     : new Clerk(configPath, { ...security, ...options });
   const stopWarning = warnUntilConnected(clerk, terminal);
   try {
@@ -95,10 +95,11 @@ export async function reachAllMembers<Given extends ClusterValues>(
 }
 
 /** A command attaches to the node, but never takes it over. */
-function openDirectory(dataDir: string, settings: ClerkSettings): Clerk {
+export function findLocalRoute(directory: string): LocalRoute {
+  const dataDir = path.resolve(directory);
   // Fail at once if the directory is the wrong one.
   readOwnerFile(dataDir);
-  return new LocalClerk(new LocalRoute(dataDir), settings);
+  return new LocalRoute(dataDir);
 }
 
 /** Tells an interactive user why the command is waiting. Scripts get only the final error. Returns a stop function. */

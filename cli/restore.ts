@@ -35,7 +35,7 @@ const flags = {
     HOST:PORT,HOST:PORT,... Node 0 is the first in sorted order. "none": a node without an address`,
   "-i, --id <n>": "not supported: each run would create a separate cluster",
   "--data-dir <dir>":
-    "parent of the nodes' data directories; node 0 uses DIR/node0 (default: KV_DATA_DIR, or ./data)",
+    "the --data-dir of the server, or the dataDir of the embedded node (default: KV_DATA_DIR, or ./data)",
 } as const;
 
 export const command: Command<typeof flags> = {

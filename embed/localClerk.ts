@@ -16,7 +16,7 @@ import { LocalNodeMethods, type mprpc } from "../proto/index.js";
 import { probeTimeoutMs } from "../proto/limits.js";
 import { measureClock, toStatus, type NodeStatus } from "../proto/nodeStatus.js";
 import type { ChannelCredentials } from "../rpc/authentication.js";
-import { MprpcChannel } from "../rpc/mprpcChannel.js";
+import { MprpcChannel, type ChannelOptions } from "../rpc/mprpcChannel.js";
 import { RpcError, RpcStatus } from "../rpc/status.js";
 import { callUnary } from "../rpc/stub.js";
 import {
@@ -72,10 +72,8 @@ export class LocalClerk extends Clerk {
       attemptTimeoutMs: clerkDefaults.timeoutMs,
       discover: false,
       rpc: { ...localRpcOptions, ...settings.rpc },
-      connect(address, rpc, login) {
-        const credentials = verifyOwner(route, login);
-        const open = (): MprpcChannel =>
-          new MprpcChannel({ ...rpc, ...address, credentials, createSocket: route.connect });
+      connect(_address, rpc, login) {
+        const open = (): MprpcChannel => openLocalChannel(route, { ...rpc, credentials: login });
         const stub = new RaftServerRpcUtil("", new NodeChannels(open(), open, rpc.maxStreams));
         const describe = (): string => route.name + (route.shortage && ` (${route.shortage})`);
         return Object.assign(stub, { describe });
@@ -121,7 +119,21 @@ export class LocalClerk extends Clerk {
   }
 }
 
-function verifyOwner(route: LocalRoute, next: ChannelCredentials): ChannelCredentials {
+/** Opens a channel to the node in a directory. It verifies the owner before it sends `options.credentials`. */
+export function openLocalChannel(
+  route: LocalRoute,
+  options: ChannelOptions = localRpcOptions,
+): MprpcChannel {
+  const credentials = verifyOwner(route, options.credentials);
+  return new MprpcChannel({
+    ...options,
+    ...localAddress,
+    credentials,
+    createSocket: route.connect,
+  });
+}
+
+function verifyOwner(route: LocalRoute, next?: ChannelCredentials): ChannelCredentials {
   return {
     async authenticate(connection) {
       // New connections would not help with an owner that hangs, and would fill its backlog.
@@ -132,7 +144,7 @@ function verifyOwner(route: LocalRoute, next: ChannelCredentials): ChannelCreden
         { timeoutMs: Infinity },
       );
       if (!route.verify(state)) throw new RpcError(RpcStatus.UNAVAILABLE, "the owner has changed");
-      await next.authenticate(connection);
+      await next?.authenticate(connection);
     },
   };
 }

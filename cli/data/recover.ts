@@ -11,6 +11,7 @@ import type { StartingPoint } from "../../raft/persister/inspection.js";
 import { writeJoined } from "../../cluster/identity/joinedFile.js";
 import { DataError, type DataContext } from "../../cluster/backup/dataContext.js";
 import {
+  findAllNodeDirectories,
   inspectAll,
   membersAfter,
   whileLocked,
@@ -20,7 +21,7 @@ import {
   describeCluster,
   type ClusterSeed,
   type NewCluster,
-  checkEmptyDirectory,
+  checkUnusedDataDir,
   createNodeDirectory,
 } from "../../cluster/backup/newCluster.js";
 import {
@@ -34,7 +35,7 @@ import type { StateFormat } from "../../cluster/stateFormat.js";
 export interface RecoverCommand {
   /** The data directories of the surviving nodes. */
   readonly directories: readonly string[];
-  /** A new directory that receives the node's data directory. */
+  /** Receives the new node's data directory, and must hold no other. */
   readonly dataDir: string;
   /** Prompts the operator for confirmation. */
   readonly confirm: (question: string) => Promise<boolean>;
@@ -54,8 +55,9 @@ export async function recover(
   builtIn: StateFormat,
   context: DataContext,
 ): Promise<number> {
-  const { directories, dataDir, confirm } = command;
-  await checkEmptyDirectory(dataDir);
+  const { dataDir, confirm } = command;
+  await checkUnusedDataDir(dataDir);
+  const directories = await findAllNodeDirectories(context.fs, command.directories);
   const work = async (): Promise<number> => {
     const inspections: NodeInspection[] = [];
     for (const directory of directories)

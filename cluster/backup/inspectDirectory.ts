@@ -37,6 +37,29 @@ export interface NodeInspection extends Inspection {
 /** The maximum segment size, which bounds the record size. */
 const maxRecordBytes = 2 ** 30;
 
+/** Returns the directory of the only node in a `dataDir`. Any other path is returned unchanged. */
+export async function findNodeDirectory(fs: StorageFs, directory: string): Promise<string> {
+  const nodes = (await listDirectory(fs, directory)).filter(isNodeName);
+  return nodes.length === 1 ? join(directory, nodes[0]!) : directory;
+}
+
+/**
+ * Replaces each `dataDir` with the directories of all its nodes. These include the quarantined ones, which have the
+ * newer log if a rebuild did not finish.
+ */
+export async function findAllNodeDirectories(
+  fs: StorageFs,
+  directories: readonly string[],
+): Promise<string[]> {
+  const found: string[] = [];
+  for (const directory of directories) {
+    const names = await listDirectory(fs, directory);
+    const nodes = names.filter((name) => isNodeName(name.replace(/\.broken.*/, ""))).sort();
+    found.push(...(nodes.length === 0 ? [directory] : nodes.map((name) => join(directory, name))));
+  }
+  return found;
+}
+
 /**
  * Runs `work` while holding the directory lock.
  * @throws StorageError LOCKED if another process holds the lock; UNUSABLE if it is not a data directory.
@@ -147,9 +170,13 @@ async function lock(fs: StorageFs, directory: string): Promise<() => Promise<voi
   }
 }
 
+function isNodeName(name: string): boolean {
+  return /^node\d+$/.test(name);
+}
+
 function checkDataDirectory(directory: string, names: readonly string[]): void {
   if (names.some((name) => /^(identity$|wal-|snapshot-)/.test(name))) return;
-  const nodes = names.filter((name) => /^node\d+$/.test(name)).sort();
+  const nodes = names.filter(isNodeName).sort();
   throw notDataDirectoryError(
     directory,
     nodes.length === 0 ? "" : `; did you mean its subdirectory ${nodes.join(" or ")}?`,

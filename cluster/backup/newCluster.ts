@@ -17,6 +17,8 @@ import type { SnapshotWriter } from "../../raft/persister/persister.js";
 import { WalPersister, type WalPersisterOptions } from "../../raft/persister/index.js";
 import { createCluster, withIdentities } from "../identity/bootstrap.js";
 import { getMemberFilePath, writeMemberFile } from "../identity/memberFile.js";
+import { assertNotInUse, isQuarantined } from "../identity/quarantine.js";
+import { findNodeIds } from "../nodeDirectories.js";
 import { MemberKey } from "../../raft/handshake/memberKey.js";
 import { isForStateMachine } from "../commandHead.js";
 import type { Chunks, StateFormat, Successor } from "../stateFormat.js";
@@ -166,13 +168,34 @@ export async function createNodeDirectory(
   }
 }
 
-/** @throws DataError if the directory exists and is not empty. */
-export async function checkEmptyDirectory(directory: string): Promise<void> {
+/**
+ * Checks that `dataDir` holds no node, because a node with old data would stay in the old cluster. Other files are
+ * allowed, such as the lost+found of a volume.
+ * @throws DataError if it holds a node; StorageError LOCKED if an embedded node is running in it.
+ */
+export async function checkUnusedDataDir(dataDir: string): Promise<void> {
+  const names = await listIfExists(dataDir);
+  for (const id of findNodeIds(names)) {
+    const directory = path.join(dataDir, `node${id}`);
+    if ((await listIfExists(directory)).length > 0)
+      throw new DataError(
+        `${directory} is not empty and will not be overwritten: move it away first`,
+      );
+    if (await isQuarantined(directory))
+      throw new DataError(`${directory}.rebuilding belongs to the old cluster: move it away first`);
+  }
+  if (names.includes("identity"))
+    throw new DataError(
+      `${dataDir} is not empty: it is the directory of a node, so choose another one`,
+    );
+  await assertNotInUse(dataDir);
+}
+
+async function listIfExists(directory: string): Promise<string[]> {
   try {
-    if ((await readdir(directory)).length === 0) return;
+    return await readdir(directory);
   } catch (error) {
-    if (getErrorCode(error) === "ENOENT") return;
+    if (getErrorCode(error) === "ENOENT") return [];
     throw error;
   }
-  throw new DataError(`${directory} is not empty and will not be overwritten: move it away first`);
 }

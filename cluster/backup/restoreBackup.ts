@@ -1,12 +1,10 @@
 /** `mprpc-raft restore`: creates a new cluster from a backup. See docs/guides/backup.md. */
-import path from "node:path";
 import type { StorageOptions } from "../../raft/persister/options.js";
-import { isQuarantined } from "../identity/quarantine.js";
-import { DataError, type DataContext } from "./dataContext.js";
+import type { DataContext } from "./dataContext.js";
 import {
   type ClusterSeed,
   type NewCluster,
-  checkEmptyDirectory,
+  checkUnusedDataDir,
   createNodeDirectory,
 } from "./newCluster.js";
 import type { StateFormat } from "../stateFormat.js";
@@ -31,13 +29,7 @@ export async function restore(
   builtIn: StateFormat,
   context: DataContext,
 ): Promise<NewCluster> {
-  // A node with old data would stay in the old cluster.
-  for (const { id } of members) {
-    const directory = path.join(dataDir, `node${id}`);
-    await checkEmptyDirectory(directory);
-    if (await isQuarantined(directory))
-      throw new DataError(`${directory}.rebuilding belongs to the old cluster: move it away first`);
-  }
+  await checkUnusedDataDir(dataDir);
   return readBackup(file, "restore", builtIn, context, (backup, format) => {
     const { header, revokedCertificates } = backup;
     const data = { revokedCertificates, format, last: header.meta, state: backup.payloads() };

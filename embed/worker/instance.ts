@@ -16,6 +16,7 @@ import { nodeFs } from "../../lib/nodeFs.js";
 import type { ServerAddress } from "../../rpc/index.js";
 import { rpcDefaults } from "../../rpc/options.js";
 import { RpcProvider } from "../../rpc/rpcProvider.js";
+import { ReflectionService } from "../../rpc/services/index.js";
 import type { NetworkOptions, WorkerOptions } from "../options.js";
 import { forbidTakeover, ownDirectory } from "../ownerFile.js";
 import type { EmbeddedApplication } from "./embeddedApplication.js";
@@ -142,6 +143,7 @@ export class Instance {
       },
     });
     provider.notifyService(this.#service);
+    provider.notifyService(new ReflectionService(provider));
     return provider;
   }
 

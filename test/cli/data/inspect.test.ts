@@ -336,11 +336,11 @@ describe("a data directory", () => {
 
   test("without node data is rejected and not locked", async () => {
     const dir = tempDir();
-    await nodeFs.makeDirectory(path.join(dir, "node0"));
+    for (const name of ["node0", "node1"]) await nodeFs.makeDirectory(path.join(dir, name));
     const outcome = await run(null, ["list", dir], { fs: nodeFs });
     expect(outcome.code).toBe(77);
-    expect(outcome.err).toContain("did you mean its subdirectory node0?");
-    expect(await readdir(dir)).toEqual(["node0"]);
+    expect(outcome.err).toContain("did you mean its subdirectory node0 or node1?");
+    expect(await readdir(dir)).toEqual(["node0", "node1"]);
     const missing = await run(null, ["list", path.join(dir, "nope")], { fs: nodeFs });
     expect(missing).toMatchObject({ code: 77 });
     expect(missing.err).toContain("no such directory");

@@ -1,0 +1,92 @@
+/** Every command accepts the `dataDir` that an application passes to `startNode`. */
+import { mkdirSync, renameSync } from "node:fs";
+import path from "node:path";
+import { expect, test } from "vitest";
+import { commands } from "../../cli/commands.js";
+import { planInstances, start } from "../embed/instances.js";
+import { tempDir } from "../support/tempDir.js";
+import { runInTerminal } from "../support/terminal.js";
+
+const whileRunning = [
+  "kv put a 1 -f DIR",
+  "cron -f DIR",
+  "queue list -f DIR",
+  "status -f DIR",
+  "doctor -f DIR",
+  "admin link -f DIR",
+  "admin prometheus -f DIR",
+  "member list -f DIR",
+  "user list -f DIR",
+  "role list -f DIR",
+  "history -f DIR",
+  "backup TMP/backup -f DIR",
+  "call DIR describe",
+];
+const whileStopped = [
+  "data list DIR",
+  "data dump DIR",
+  "data verify DIR",
+  "data export DIR TMP/export --through-log",
+  "data recover DIR --to TMP/new --yes",
+];
+const creating = [
+  "restore TMP/backup --peers none --data-dir DIR",
+  "data recover TMP/old --to DIR --yes",
+];
+const migrate = "migrate check DIR -f DIR";
+/** These operate on no existing node. `server` runs its own, and passes `--data-dir` to it as its `dataDir`. */
+const exempt = ["server", "cert", "gen", "docs", "completion"];
+
+function createRunner(dataDir: string, temporary: string) {
+  return async (line: string) => {
+    const [name, ...args] = line
+      .split(" ")
+      .map((word) => (word === "DIR" ? dataDir : word.replace(/^TMP/, temporary)));
+    const { command } = await commands[name!]![0]();
+    return { line, ...(await runInTerminal(command, args)) };
+  };
+}
+
+test("the lists name every command", () => {
+  const lines = [...whileRunning, ...whileStopped, ...creating, migrate, ...exempt];
+  expect(new Set(lines.map((line) => line.split(" ")[0]))).toEqual(new Set(Object.keys(commands)));
+});
+
+test("the commands find a running or stopped node by its dataDir", async () => {
+  const options = (await planInstances(1))[0]!;
+  const run = createRunner(options.dataDir, tempDir());
+  const node = await start(options);
+  await node.ready();
+  for (const line of whileRunning) expect.soft(await run(line)).toMatchObject({ line, err: "" });
+  // The command reads the log before it asks for the leader.
+  expect.soft((await run(migrate)).err).toContain("is not a C++ node");
+  expect.soft((await run("data list DIR")).err).toContain("stop the node first");
+  await node.close();
+  for (const line of whileStopped) expect.soft(await run(line)).toMatchObject({ line, code: 0 });
+});
+
+test.each(creating)("%s writes to a used dataDir, once it holds no node", async (line) => {
+  const [dataDir, temporary] = [tempDir(), tempDir()];
+  const run = createRunner(dataDir, temporary);
+  const node = await start({ dataDir });
+  await node.clerk.put("a", "1");
+  await run("backup TMP/backup -f DIR");
+  await node.close();
+  // The only log is that of an unfinished rebuild.
+  mkdirSync(path.join(temporary, "old"));
+  renameSync(path.join(dataDir, "node0"), path.join(temporary, "old/node0.broken"));
+
+  // A member that joined later has an ID that the new cluster does not use.
+  mkdirSync(path.join(dataDir, "node7/data"), { recursive: true });
+  expect((await run(line)).err).toContain("node7 is not empty");
+  renameSync(path.join(dataDir, "node7"), path.join(dataDir, "lost+found"));
+  expect(await run(line)).toMatchObject({ code: 0 });
+  expect(await (await start({ dataDir })).clerk.get("a")).toBe("1");
+});
+
+test("no cluster is created in the dataDir of an empty instance that is running", async () => {
+  const options = (await planInstances(3))[0]!;
+  await start(options);
+  const run = createRunner(options.dataDir, tempDir());
+  for (const line of creating) expect((await run(line)).err).toContain("is locked by");
+});
