@@ -3,7 +3,7 @@
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { hasTool, reportMissing } from "../../support/tools.js";
 import { installed } from "./installed.js";
-import { Machines, type Machine } from "./machines.js";
+import { Machines, type Job, type Machine } from "./machines.js";
 import { Page } from "./page.js";
 
 /** The pages and shell blocks that are not run, and why. A block is identified by a part of its text. */
@@ -79,19 +79,12 @@ async function startLocalNode(machine: Machine): Promise<void> {
   await machine.retry("curl -sf 127.0.0.1:30016/readyz");
 }
 
-/** Runs a program as app-1 to app-`count`, with the secret in the `secret.txt` of the reader's machine. */
-async function startApplication(
-  { own, nodes }: Machines,
-  program: string,
-  count = 3,
-): Promise<void> {
+/** Runs a program as app-1, with the secret in the `secret.txt` of the reader's machine. */
+async function startApplication({ own, nodes }: Machines, program: string): Promise<void> {
   const secret = await own.run("umask 077; openssl rand -hex 32 | tee secret.txt");
-  const peers = ["app-1:7000", "app-2:7000", "app-3:7000"].slice(0, count);
-  const variables = `KV_SECRET=${secret.trim()} PEERS=${peers.join()}`;
-  for (const [id, node] of nodes.slice(0, count).entries()) {
-    node.write("app.mjs", program);
-    node.start(`npm install mprpc-raft; ${variables} ADDRESS=${peers[id]} node app.mjs`);
-  }
+  const variables = `KV_SECRET=${secret.trim()} PEERS=app-1:7000 ADDRESS=app-1:7000`;
+  nodes[0].write("app.mjs", program);
+  nodes[0].start(`npm install mprpc-raft; ${variables} node app.mjs`);
 }
 
 const embeddedStore = `import { startNode } from "mprpc-raft";
@@ -214,12 +207,12 @@ testPage("docs/guides/backup.md", async (page, machines) => {
   await stopAll(nodes);
 
   await own.run("unset KV_NODES KV_CERTS");
-  await startApplication(machines, embeddedStore, 1);
+  await startApplication(machines, embeddedStore);
   await own.retry(page.shell("app.backup"));
   await nodes[0].stop();
   const counters = 'import "./node_modules/mprpc-raft/dist/examples/embedded/counters.js";';
   await nodes[0].run("rm -r data");
-  await startApplication(machines, counters, 1);
+  await startApplication(machines, counters);
   await own.retry(page.shell("counter.backup"));
 });
 
@@ -353,14 +346,96 @@ describe.runIf(canRun)("on one cluster, in this order", () => {
   });
 });
 
+/** Moves /data into the home directory, because the machines share the root directory. */
+const relocate = (text: string): string => text.replaceAll("/data", "data");
+
+async function wipe(...lost: Machine[]): Promise<void> {
+  await stopAll(lost);
+  for (const machine of lost) await machine.run("rm -r data/*");
+}
+
+/** Reads the key that the first program of the embedding guide has written. */
+async function expectData(machine: Machine): Promise<void> {
+  expect(await machine.retry("mprpc-raft kv get schema -f data")).toBe("1");
+}
+
 testPage("docs/guides/embedding.md", async (page, machines) => {
-  const { own } = machines;
-  await startApplication(machines, embeddedStore);
-  await own.run("npm install mprpc-raft; export KV_SECRET=$(cat secret.txt)");
-  // Wait without npx, which takes longer to start than the command itself.
-  await own.retry("node_modules/.bin/mprpc-raft doctor -f app-1:7000");
+  const { own, nodes } = machines;
+  const [first, second, third] = nodes;
+  const fourth = machines.at(4);
+  const shell = (text: string): string => relocate(page.shell(text));
+  const [alone, ...application] = page.code("ts");
+  const secret = (await own.run("openssl rand -hex 32")).trim();
+  for (const machine of [own, ...nodes, fourth]) {
+    machine.write("app.mjs", relocate(application.join("")));
+    await machine.run("npm install mprpc-raft; npm install -g mprpc-raft");
+  }
+  await own.run(`export KV_SECRET=${secret}`);
+
+  const launch = (n: number, members = [1, 2, 3]): Job => {
+    const peers = members.map((each) => `app-${each}:7000`).join();
+    const variables = `ADDRESS=app-${n}:7000 PEERS=${peers} KV_SECRET=${secret}`;
+    return machines.at(n).start(`${variables} node app.mjs`);
+  };
+  /** Starts app-`n`, and waits for its readiness probe. */
+  const start = async (n: number, members?: number[]): Promise<Job> => {
+    const job = launch(n, members);
+    await own.run(`until curl -sf app-${n}:8080/readyz; do sleep 0.2; done`).catch(() => {
+      throw new Error(`app-${n} is not ready:\n${job.output()}`);
+    });
+    return job;
+  };
+  const startAll = () => Promise.all([start(1), start(2), start(3)]);
+
+  // Growing to three instances.
+  first.write("alone.mjs", alone!);
+  await first.run("node alone.mjs");
+  await startAll();
   await own.retry(page.shell("doctor"));
-  await own.retry(page.shell("app.backup"));
+  expect(await first.run(shell("admin link"))).toContain("#token=");
+  await first.retry(shell("backup app.backup"));
+
+  // Replacing a disk, and then a machine at another address.
+  await wipe(third);
+  const replaced = await start(3);
+  await waitForVoters(own, 0, 1, 2);
+  const id = `$(mprpc-raft member list --json | jq '.members[] | select(.addresses == ["app-3:7000"]).id')`;
+  await own.run(`mprpc-raft member replace ${id} app-4:7000`);
+  await start(4, [1, 2, 4]);
+  await replaced.prints("RemovedError");
+
+  // Adding a member.
+  await wipe(third);
+  await start(3, [1, 2, 3, 4]);
+  await expectData(third);
+
+  // Restoring a backup after a mistaken delete.
+  await own.run("mprpc-raft kv del schema");
+  await wipe(...nodes, fourth);
+  await first.run(shell("restore app.backup"));
+  const [, removedLast] = await startAll();
+  await waitForVoters(own, 0, 1, 2);
+
+  // Shrinking to one instance, which then needs no address.
+  await own.run(page.shell("member remove"));
+  await removedLast.prints("RemovedError");
+  // A supervisor would restart it.
+  await second.stop();
+  await launch(2).prints("RemovedError");
+  await wipe(second, third);
+  await first.stop();
+  first.start("node app.mjs");
+  await expectData(first);
+  await first.stop();
+
+  // Recovering from quorum loss, with a member that joined later.
+  await startAll();
+  await wipe(first, third);
+  await second.stop();
+  await second.run(shell("data recover"));
+  await startAll();
+  await expectData(first);
+  await own.retry("mprpc-raft member list | grep '3 of 3 voters'");
 });
 
 testPage("docs/guides/rpc.md", async (page, { own }) => {

@@ -10,7 +10,7 @@ const hostNames = `127.0.0.1 localhost
 10.0.0.1 app-1
 10.0.0.2 app-2 node1.example
 10.0.0.3 app-3
-10.0.0.4 etcd-1
+10.0.0.4 app-4 etcd-1
 10.0.0.5 etcd-2`;
 
 /** Runs as the first process of a PID namespace, so the kernel stops all others when its standard input is closed. */
