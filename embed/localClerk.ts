@@ -20,12 +20,14 @@ import { MprpcChannel, type ChannelOptions } from "../rpc/mprpcChannel.js";
 import { RpcError, RpcStatus } from "../rpc/status.js";
 import { callUnary } from "../rpc/stub.js";
 import {
+  checkSameStore,
   connectToOwner,
   localProtocolVersion,
   readOwnerFile,
   type OwnerFile,
 } from "./ownerFile.js";
 import { localRpcOptions } from "./portSocket.js";
+import { decodeError } from "./workerData.js";
 
 /** A placeholder: `LocalRoute` opens the connections. */
 export const localAddress = { host: "localhost", port: 1 };
@@ -36,6 +38,10 @@ export class LocalRoute {
   thread: { connect(): Socket; stop(): void } | undefined;
   /** What is delaying the node or this process's takeover, if anything: see `findShortage`. */
   shortage = "";
+  /** The `NodeState.store_id` of the owners so far. */
+  storeId = "";
+  /** Identifies the owner that has sent `storeId`. */
+  #storeProof = "";
   readonly #dataDir: string;
   #owner: OwnerFile | undefined;
 
@@ -54,12 +60,29 @@ export class LocalRoute {
     this.thread?.connect() ??
     connectToOwner(this.#dataDir, (this.#owner = readOwnerFile(this.#dataDir)));
 
-  /** Returns whether the node that has sent `state` is the owner. @throws ConfigError if it is incompatible. */
-  verify({ proof, protocol_version }: mprpc.embedded.v1.NodeState): boolean {
+  /**
+   * Returns whether the node that has sent `state` is the owner.
+   * @throws ConfigError if it is incompatible, StorageError if the store that this process has been using is lost.
+   */
+  verify(state: mprpc.embedded.v1.NodeState): boolean {
+    const { proof, protocol_version } = state;
     if (this.thread === undefined && proof !== this.#owner?.proof) return false;
-    if (protocol_version === localProtocolVersion) return true;
-    const versions = `protocol version ${protocol_version}, but this process uses ${localProtocolVersion}`;
-    throw new ConfigError("dataDir", 0, `${this.name} uses ${versions}: stop it first`);
+    if (protocol_version !== localProtocolVersion) {
+      const versions = `protocol version ${protocol_version}, but this process uses ${localProtocolVersion}`;
+      throw new ConfigError("dataDir", 0, `${this.name} uses ${versions}: stop it first`);
+    }
+    this.followStore(state);
+    return true;
+  }
+
+  /** @throws StorageError MISSING if the owner has lost its files, or has another store than the previous owner. */
+  followStore({ proof, store_id, data_loss }: mprpc.embedded.v1.NodeState): void {
+    if (data_loss !== "") throw decodeError(data_loss)!;
+    // The states of one owner arrive on several connections, and so in any order.
+    if (proof === this.#storeProof && this.storeId.startsWith(store_id)) return;
+    checkSameStore(store_id, this.storeId, this.#dataDir);
+    this.storeId = store_id;
+    this.#storeProof = proof;
   }
 }
 

@@ -134,7 +134,10 @@ export class MemberNode extends SharedNode {
     // Only a new start may try again after such a failure.
     const failure = this.#state && findOwnerFailure(options.dataDir);
     if (failure !== undefined) throw failure;
-    const thread = new NodeThread({ options, custom: machine?.custom, lockTimeoutMs }, log);
+    const thread = new NodeThread(
+      { options, custom: machine?.custom, lockTimeoutMs, storeId: this.route.storeId },
+      log,
+    );
     const follow = async (): Promise<void> => {
       this.route.thread = thread;
       // If this fails, the machine stops the node.
@@ -174,6 +177,7 @@ export class MemberNode extends SharedNode {
       isVerified = this.route.verify(await stub.Describe({}, options));
       for await (const state of isVerified ? stub.Watch({}, options) : []) {
         this.route.shortage = state.shortage;
+        this.route.followStore(state);
         if (!state.is_open) continue;
         this.#update(state);
         onStarted();

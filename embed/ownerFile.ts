@@ -10,7 +10,7 @@ import path from "node:path";
 import { connectToHolder, lockDirectory } from "../lib/dirLock.js";
 import { codedError, getErrorCode, getErrorMessage } from "../lib/errors.js";
 import type { Logger } from "../lib/logger.js";
-import { systemError } from "../lib/storageError.js";
+import { lostDataError, systemError } from "../lib/storageError.js";
 import { packageVersion } from "../lib/version.js";
 import { findShortage } from "../lib/shortage.js";
 import type { WorkerOptions } from "./options.js";
@@ -38,6 +38,7 @@ const maxUnverified = 256;
 
 /**
  * Locks `dataDir` until the thread exits, and passes each connection that has the token to `accept`.
+ * @returns `StorageLock.path`.
  * @throws StorageError
  */
 export async function ownDirectory(
@@ -45,15 +46,17 @@ export async function ownDirectory(
   proof: string,
   accept: (socket: Socket) => void,
   log: Logger,
-): Promise<void> {
+): Promise<string | undefined> {
   const { dataDir } = options;
   const token = randomBytes(32).toString("hex");
   const verify = requireToken(Buffer.from(token), accept);
-  const { socketName } = await lockDirectory(dataDir, process.platform, verify).catch(
-    (error: unknown) => {
-      throw systemError(error, "lock", dataDir);
-    },
-  );
+  const { socketName, path: lockPath } = await lockDirectory(
+    dataDir,
+    process.platform,
+    verify,
+  ).catch((error: unknown) => {
+    throw systemError(error, "lock", dataDir);
+  });
   const owner: OwnerFile = {
     pid: process.pid,
     host: hostname(),
@@ -71,6 +74,15 @@ export async function ownDirectory(
     // A node must be able to start on a full disk, so that data can be deleted.
     log.warn({}, `other processes can't attach to ${dataDir}: ${getErrorMessage(error)}`);
   }
+  return lockPath;
+}
+
+/**
+ * Keeps a process from carrying on with another store than it has been using. See `NodeState.store_id`.
+ * @throws StorageError MISSING
+ */
+export function checkSameStore(found: string, used: string, dataDir: string): void {
+  if (!found.startsWith(used)) throw lostDataError("the store was deleted or replaced", dataDir);
 }
 
 /** The file may be left over from a process that has exited. @throws Error */

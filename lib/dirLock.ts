@@ -29,12 +29,13 @@ import { getErrorCode } from "./errors.js";
 import { StorageError } from "./storageError.js";
 import { checkStoreUser } from "./storeUser.js";
 import { retryShortages } from "./shortage.js";
+import type { StorageLock } from "./storageFs.js";
 
 type Release = () => Promise<void>;
 type Accept = (socket: Socket) => void;
 
 /** Releases the lock when it is called. */
-export interface DirectoryLock extends Release {
+export interface DirectoryLock extends StorageLock {
   /** For `connectToHolder`. */
   readonly socketName: string;
 }
@@ -103,7 +104,7 @@ async function contend(directory: string, short: string, accept: Accept): Promis
     if (!existsSync(join(directory, own))) throw lockedError(directory);
     // The next contender must be able to connect, even if it runs as another user.
     chmodSync(join(directory, own), 0o666);
-    return Object.assign(release, { socketName: own });
+    return Object.assign(release, { socketName: own, path: join(directory, own) });
   } catch (error) {
     await release();
     throw error;

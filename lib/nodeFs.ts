@@ -6,7 +6,7 @@ import { getErrorCode } from "./errors.js";
 import { callOnPath, Descriptor } from "./fileCalls.js";
 import { platform } from "./platform.js";
 import { StorageError, systemError } from "./storageError.js";
-import type { StorageFile, StorageFs } from "./storageFs.js";
+import type { FileStatus, StorageFile, StorageFs } from "./storageFs.js";
 import { retryShortages } from "./shortage.js";
 
 const flags = { read: "r", update: "r+", create: "w+" } as const;
@@ -107,6 +107,14 @@ class NodeFile implements StorageFile {
     });
   }
 
+  readSync(into: Uint8Array, position: number): number {
+    try {
+      return fs.readSync(this.#descriptor.fd, into, 0, into.length, position);
+    } catch (error) {
+      throw systemError(error, "read", this.path);
+    }
+  }
+
   dataSyncSync(): void {
     try {
       fs.fdatasyncSync(this.#descriptor.fd);
@@ -187,9 +195,19 @@ async function freeBytes(path: string): Promise<number> {
   return blocks === 0 ? Infinity : bavail * bsize;
 }
 
+function statSync(path: string): FileStatus | undefined {
+  try {
+    return fs.statSync(path);
+  } catch (error) {
+    if (["ENOENT", "ENOTDIR"].includes(getErrorCode(error))) return undefined;
+    throw systemError(error, "stat", path);
+  }
+}
+
 export const nodeFs: StorageFs = {
   makeDirectory: (path) => retry("mkdir", path, () => makeDirectory(resolve(path))),
   lock: (directory) => retry("lock", directory, () => lockDirectory(directory)),
+  statSync,
   list: (directory) => retry("list", directory, () => callOnPath("readdir", directory)),
   open: (path, how) => retry("open", path, () => openFile(path, how)),
   rename: (from, to) => retry("rename", from, () => platform.rename(from, to)),

@@ -12,7 +12,7 @@ export const storageErrorCodes = {
   WRONG_USER: "data directory belongs to another user",
   /** Data changed on disk after it was synced. */
   CORRUPT: "stored data is corrupt",
-  /** A file that other files refer to does not exist. */
+  /** A file that other files refer to does not exist, or a file was deleted or replaced while the node was running. */
   MISSING: "stored data is missing",
   /** A file was copied here from another data directory. */
   FOREIGN: "file belongs to another data directory",
@@ -98,4 +98,11 @@ export const corruptionAdvice =
 
 export function corruptionError(explanation: string, file: string, offset: number): StorageError {
   return new StorageError("CORRUPT", `${explanation}; ${corruptionAdvice}`, { file, offset });
+}
+
+export function lostDataError(event: string, file: string): StorageError {
+  const advice =
+    "Check that the data directory holds the data that you expect, and start the node again. " +
+    "Always stop a node before you delete, move or restore its files";
+  return new StorageError("MISSING", `${event} while the node was running. ${advice}`, { file });
 }

@@ -13,6 +13,8 @@ export interface StorageFile {
   write(bytes: Uint8Array, position: number): Promise<void>;
   /** Fills `into` from `position` and returns the number of bytes read, which is short only at EOF. */
   read(into: Uint8Array, position: number): Promise<number>;
+  /** Like `read`, for a few bytes that were just written. Only a disk with `statSync` needs it. */
+  readSync?(into: Uint8Array, position: number): number;
   /** fdatasync: makes the written data and the file size durable. */
   dataSyncSync(): void;
   /** Like `dataSyncSync`, but `done` is always called asynchronously. */
@@ -24,6 +26,15 @@ export interface StorageFile {
 /** "read" and "update" require an existing file; "create" creates or truncates it. */
 export type OpenMode = "read" | "update" | "create";
 
+export type FileStatus = Readonly<Record<"dev" | "ino" | "size" | "mtimeMs", number>>;
+
+/** Releases the lock when it is called. */
+export interface StorageLock {
+  (): Promise<void>;
+  /** The file whose deletion would let another process lock the directory, if there is one. */
+  readonly path?: string;
+}
+
 export interface StorageFs {
   /** Durably creates the directory and any missing parents. Succeeds if it already exists. */
   makeDirectory(path: string): Promise<void>;
@@ -32,7 +43,12 @@ export interface StorageFs {
    * returned function is called or the process exits.
    * @throws StorageError LOCKED, with the holder's PID.
    */
-  lock(directory: string): Promise<() => Promise<void>>;
+  lock(directory: string): Promise<StorageLock>;
+  /**
+   * Returns undefined if the path leads to no file. An in-memory disk, which no other program can change, omits this
+   * method and so turns `DirectoryGuard` off.
+   */
+  statSync?(path: string): FileStatus | undefined;
   /** Returns the file names in unspecified order. */
   list(directory: string): Promise<string[]>;
   open(path: string, mode: OpenMode): Promise<StorageFile>;

@@ -42,6 +42,6 @@ export function writeJoined(dataDir: string, joined: JoinState, fs = nodeFs): Pr
   return replaceFile(fs, getJoinedPath(dataDir), (written) => written.write(text, 0));
 }
 
-function getJoinedPath(dataDir: string): string {
+export function getJoinedPath(dataDir: string): string {
   return path.join(dataDir, "joined.json");
 }

@@ -35,8 +35,9 @@ import { delay, realEnvironment, type RaftEnvironment, type Timer } from "../../
 import { nodeFs } from "../../lib/nodeFs.js";
 import { SplitBrainError } from "../../lib/splitBrainError.js";
 import { watchShortage } from "../../lib/shortage.js";
+import type { StorageFs } from "../../lib/storageFs.js";
 import { RpcError, RpcStatus } from "../../rpc/status.js";
-import { writeJoined } from "../identity/joinedFile.js";
+import { getJoinedPath, writeJoined } from "../identity/joinedFile.js";
 import type { PeerTrust } from "../identity/probes.js";
 import { findIdentity, type IdentityConfig } from "./findIdentity.js";
 import { assignId } from "./nodeBootstrap.js";
@@ -66,6 +67,8 @@ export interface NodeConfig<Settings extends NodeSettings = NodeSettings> extend
   readonly onSplitBrain?: (error: Error) => void;
   /** Creates the stub for a peer. Default: a `RaftRpcUtil`. */
   readonly connect?: (node: number, options: RaftRpcUtilOptions) => RaftPeer;
+  /** An embedded node passes the file system that guards its `dataDir`. Default: `nodeFs`. */
+  readonly fs?: StorageFs;
   /** Default: the real disk, clock and resolver. */
   readonly simulation?: Simulation;
 }
@@ -461,7 +464,7 @@ async function prepareNode<Settings extends NodeSettings>(
   const { name, extraPort } = application;
   const { security, address } = parts;
   const { isNative } = parts.mode;
-  const fs = simulation?.storage.fs ?? nodeFs;
+  const fs = simulation?.storage.fs ?? config.fs ?? nodeFs;
   const httpPorts = [
     () => resolveAdminAddress(settings.node, site.port, security),
     async () =>
@@ -489,13 +492,15 @@ async function prepareNode<Settings extends NodeSettings>(
         canRebuild: application.canRebuild ?? false,
       },
       security.certificateId,
-      simulation?.storage,
+      { fs, ...simulation?.storage },
     ),
     "the node is verifying its data directory",
   );
   // From now on, the loss of the directory must be the loss of the key.
   if (admitted !== undefined || config.join !== undefined)
-    await writeJoined(dataDir, { port: site.port, id }, fs);
+    await writeJoined(dataDir, { port: site.port, id }, storage.persister.fs);
+  // Without this file, a restart would join as another member.
+  if (config.join !== undefined) await storage.persister.guard.add(getJoinedPath(dataDir));
   return { ...parts, bootstrap, storage, splitBrain };
 }
 

@@ -125,15 +125,15 @@ export async function openNodeStorage(
         withIdentities(listed, [{ id, publicKey: key.publicKey, certificateId }]),
       );
     const save = (state: MemberState): Promise<void> =>
-      writeMemberFile(fs, file, { ...state, application });
+      writeMemberFile(persister.fs, file, { ...state, application });
     if (members !== stored?.members || application !== stored.application || isRebuilding)
       await save({ key, members });
-    await clearRebuildMarker(directory, fs);
+    await clearRebuildMarker(directory, persister.fs);
     // A single node that may not bootstrap must not elect itself either.
     const initialMembers =
       members ?? (mustWait && listed.members.length === 1 ? firstMembers([]) : listed);
     const markDiverged = ({ message }: StateDivergedError): Promise<void> =>
-      replaceFile(fs, path.join(directory, divergedFile), (it) =>
+      replaceFile(persister.fs, path.join(directory, divergedFile), (it) =>
         it.write(Buffer.from(message), 0),
       ).catch((err: unknown) => log.error({ err }, "failed to record the divergence"));
     return { persister, state: { key, members }, save, markDiverged, mode, initialMembers };

@@ -12,7 +12,6 @@ import type {
 import type { ReplicaServerConfig } from "../../cluster/replicaServer.js";
 import { KiB, MiB, noBytes } from "../../lib/bytes.js";
 import { type Environment, realEnvironment } from "../../lib/environment.js";
-import { nodeFs } from "../../lib/nodeFs.js";
 import { mprpc } from "../../proto/index.js";
 import { unavailable } from "../../cluster/requestError.js";
 import type { CustomMachine } from "../workerData.js";
@@ -200,9 +199,9 @@ export class RemoteMachine implements RawStateMachine<number> {
   async *#spool(chunks: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array, void> {
     const { persister } = this.#config;
     const name = path.join(persister.space.directory, "backup.spool");
-    const file = await nodeFs.open(name, "create");
+    const file = await persister.fs.open(name, "create");
     try {
-      await nodeFs.unlink(name);
+      await persister.fs.unlink(name);
       let size = 0;
       for await (const chunk of chunks) {
         if (persister.space.isLow) throw new Error("backup aborted: the disk is nearly full");

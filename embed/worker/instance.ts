@@ -6,6 +6,7 @@ import { Supervisor } from "../../cluster/node/supervisor.js";
 import type { NodeSettings } from "../../cluster/settings.js";
 import { parseAddress, getWildcardHost, isLoopbackHost } from "../../lib/address.js";
 import { ConfigError } from "../../lib/configError.js";
+import { DirectoryGuard } from "../../lib/directoryGuard.js";
 import { getErrorCode } from "../../lib/errors.js";
 import { withBlockingCalls } from "../../lib/fileCalls.js";
 import { type Logger, silentLogger } from "../../lib/logger.js";
@@ -18,13 +19,14 @@ import { rpcDefaults } from "../../rpc/options.js";
 import { RpcProvider } from "../../rpc/rpcProvider.js";
 import { ReflectionService } from "../../rpc/services/index.js";
 import type { NetworkOptions, WorkerOptions } from "../options.js";
-import { forbidTakeover, ownDirectory } from "../ownerFile.js";
+import { checkSameStore, forbidTakeover, ownDirectory } from "../ownerFile.js";
 import type { EmbeddedApplication } from "./embeddedApplication.js";
 import type { Applicant } from "../../cluster/node/applicant.js";
 import { localRpcOptions } from "../portSocket.js";
 import { setTimeout as sleep } from "node:timers/promises";
 import { unavailable } from "../../cluster/requestError.js";
 import { LocalNodeService } from "./localNodeService.js";
+import { readStoreId } from "./storeId.js";
 
 export interface InstanceOwner {
   readonly log: Logger;
@@ -55,6 +57,9 @@ export class Instance {
   node: ClusterNode | undefined;
   #supervisor: Supervisor | null = null;
   readonly #service: LocalNodeService;
+  /** Guards `dataDir` itself. The persister guards the subdirectory of the node. */
+  readonly #guard: DirectoryGuard;
+  #hasFailed = false;
   #local: RpcProvider;
 
   /** @throws ConfigError */
@@ -62,6 +67,7 @@ export class Instance {
     this.#options = options;
     this.#embedded = embedded;
     this.#owner = owner;
+    this.#guard = new DirectoryGuard(nodeFs, options.dataDir, /^owner\.json$/);
     this.#settings = readSettings(options, embedded);
     // A process that is about to attach must learn of invalid credentials now, and not at its takeover.
     void new NodeSecurity({
@@ -75,8 +81,11 @@ export class Instance {
   }
 
   /** Resolves once the node has opened its port. The directory stays locked until the thread exits. */
-  async start(lockTimeoutMs: number): Promise<void> {
-    await this.#lock(performance.now() + lockTimeoutMs);
+  async start(lockTimeoutMs: number, storeId: string): Promise<void> {
+    this.#service.storeId = storeId;
+    const lockPath = await this.#lock(performance.now() + lockTimeoutMs);
+    await withBlockingCalls(() => this.#guard.start(lockPath));
+    this.#guard.watch((error) => this.#fail(error));
     await new Promise<void>((resolve, reject) => {
       const onWaiting = (applicant: Applicant): void => {
         this.applicant = applicant;
@@ -99,12 +108,30 @@ export class Instance {
   /** Does not wait for a start or a join in progress. Ending the thread interrupts it, which is as safe as a crash. */
   async stop(): Promise<void> {
     this.#service.setOpen(false);
+    this.#guard.close();
     await this.#supervisor?.stop();
   }
 
-  async #lock(deadline: number): Promise<void> {
+  #fail(error: Error): void {
+    this.#shareFailure(error);
+    this.#owner.onFailure(error);
+  }
+
+  /** @throws StorageError MISSING if `dataDir` no longer holds the store that this process has been using. */
+  async #updateStoreId(): Promise<void> {
     const { dataDir } = this.#options;
-    await withBlockingCalls(() => nodeFs.makeDirectory(dataDir));
+    const found = await readStoreId(dataDir);
+    checkSameStore(found, this.#service.storeId, dataDir);
+    this.#service.storeId = found;
+  }
+
+  async #lock(deadline: number): Promise<string | undefined> {
+    const { dataDir } = this.#options;
+    await withBlockingCalls(async () => {
+      const isTakeover = this.#service.storeId !== "";
+      if (!isTakeover) await nodeFs.makeDirectory(dataDir);
+      await this.#updateStoreId();
+    });
     for (;;) {
       try {
         return await ownDirectory(
@@ -122,7 +149,12 @@ export class Instance {
 
   /** A process that took over would serve the same history, and might never see the proof against it. */
   #shareFailure(error: Error): void {
-    if (error instanceof SplitBrainError)
+    // `forbidTakeover` changes the owner file, which the guard may then report as a second failure.
+    if (this.#hasFailed) return;
+    this.#hasFailed = true;
+    // The owner file can't carry this failure, because its directory may be gone.
+    if (getErrorCode(error) === "MISSING") this.#service.dataLoss = error;
+    if (error instanceof SplitBrainError && this.#guard.isIntact())
       forbidTakeover(this.#options.dataDir, error, this.#owner.log);
   }
 
@@ -162,10 +194,7 @@ export class Instance {
     const node = await withBlockingCalls(() => this.#startNode({ newNode: "join", onWaiting }));
     this.#supervisor = new Supervisor(node, {
       rebuild: this.#embedded.application.canRebuild ? rebuild : undefined,
-      onFailure: (error) => {
-        this.#shareFailure(error);
-        this.#owner.onFailure(error);
-      },
+      onFailure: (error) => this.#fail(error),
     });
   }
 
@@ -177,6 +206,7 @@ export class Instance {
         ...config,
         bootstrap: createSite(network),
         dataDir,
+        fs: this.#guard.fs,
         secret,
         certs,
         settings,
@@ -188,6 +218,7 @@ export class Instance {
       },
       this.#embedded.application,
     );
+    await this.#updateStoreId();
     this.applicant = undefined;
     this.node = node;
     for (const service of node.server.services) this.#local.notifyService(service);

@@ -11,6 +11,7 @@ import { callUnary } from "../../rpc/stub.js";
 import type { WorkerOptions } from "../options.js";
 import { localProtocolVersion } from "../ownerFile.js";
 import { minTurnMs } from "../turn.js";
+import { encodeError } from "../workerData.js";
 
 type NodeState = mprpc.embedded.v1.NodeState.$Properties;
 type MemberStatusRequest = mprpc.embedded.v1.MemberStatusRequest;
@@ -24,6 +25,8 @@ interface Phase {
 /** Implements the `LocalNode` service: see proto/embedded.proto. */
 export class LocalNodeService extends LocalNode {
   readonly proof: string = randomUUID();
+  storeId = "";
+  dataLoss: Error | undefined;
   readonly #phase: Phase;
   readonly #secrets: string[];
   readonly #identity: NodeState;
@@ -82,6 +85,8 @@ export class LocalNodeService extends LocalNode {
       ...this.#identity,
       is_open: this.#openedAt !== undefined,
       shortage: getShortage() ?? "",
+      store_id: this.storeId,
+      data_loss: encodeError(this.dataLoss),
       id: raft?.id ?? -1,
       leader: raft?.leaderId ?? null,
       members: { [ownId]: "", ...Object.fromEntries(members ?? []) },

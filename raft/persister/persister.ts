@@ -1,5 +1,6 @@
 /** The storage interface that Raft requires. `WalPersister` implements it on a data directory. */
 import type { Histogram } from "../../lib/histogram.js";
+import type { StorageFs } from "../../lib/storageFs.js";
 import type {
   CommitHint,
   EvictedEntries,
@@ -70,14 +71,16 @@ export interface DiskSpace {
 /**
  * Durable storage for one node's term, vote, log and snapshots.
  *
- * A failed write or fsync is fatal: nothing more is acknowledged, `Raft.onFailure` is called once, and all later calls
- * fail. The owner must stop the node.
+ * A failed write or fsync is fatal, and so is the loss of a file: nothing more is acknowledged, `Raft.onFailure` is called
+ * once, and all later calls fail. The owner must stop the node.
  *
  * Implemented by `WalPersister`. The methods that `Raft` calls are not part of the public API.
  */
 export interface Persister {
   /** @internal */
   readonly recovered: RecoveredState;
+  /** For other files in the data directory. It changes nothing once the directory is lost. @internal */
+  readonly fs: StorageFs;
   /** Maximum command size per entry, in bytes. */
   readonly maxCommandBytes: number;
   /** Size of the uncompacted log records, in bytes. */

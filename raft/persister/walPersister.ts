@@ -1,6 +1,7 @@
 /** Implements `Persister` with a write-ahead log and snapshot files. See docs/reference/storage.md. */
 import { randomBytes } from "node:crypto";
 import { join } from "node:path";
+import { DirectoryGuard } from "../../lib/directoryGuard.js";
 import type { Histogram } from "../../lib/histogram.js";
 import type { CommitHint, HardState, LogEntry, SnapshotMeta } from "../core/types.js";
 import { DiskReserve } from "./diskReserve.js";
@@ -65,7 +66,10 @@ export interface WalPersisterOptions extends Partial<StorageOptions> {
   readonly log?: StorageLog;
 }
 
-type Settings = StorageOptions & Required<WalPersisterOptions>;
+type Settings = StorageOptions & Required<WalPersisterOptions> & { readonly guard: DirectoryGuard };
+
+/** The files that a restart needs, and those that are about to get such a name. Quarantined files may be deleted. */
+const neededNames = /^(identity|member|wal-\w+\.log|snapshot-\w+-\w+)((\.\w+)?\.tmp)?$/;
 
 const firstSequence = 1;
 /** Fraction of a segment that must be filled before the next is preallocated, by node ID. See `prepareFromBytes`. */
@@ -84,6 +88,8 @@ export class WalPersister implements Persister {
   readonly storageId: Uint8Array;
   /** @internal */
   readonly recovered: RecoveredState;
+  /** @internal */
+  readonly guard: DirectoryGuard;
   readonly #latch: FailureLatch;
   readonly #wal: Wal;
   readonly #files: SegmentFiles;
@@ -93,6 +99,7 @@ export class WalPersister implements Persister {
   #closing: Promise<void> | null = null;
 
   private constructor(parts: {
+    readonly guard: DirectoryGuard;
     readonly latch: FailureLatch;
     readonly wal: Wal;
     readonly files: SegmentFiles;
@@ -103,6 +110,7 @@ export class WalPersister implements Persister {
     readonly storageId: Uint8Array;
   }) {
     this.storageId = parts.storageId;
+    this.guard = parts.guard;
     this.#latch = parts.latch;
     this.#wal = parts.wal;
     this.#files = parts.files;
@@ -118,11 +126,12 @@ export class WalPersister implements Persister {
    *   DISK_FULL or IO.
    */
   static async open(directory: string, options: WalPersisterOptions): Promise<WalPersister> {
+    const { fs = nodeFs } = options;
+    const guard = new DirectoryGuard(fs, directory, neededNames);
     const settings: Settings = {
       ...storageDefaults,
       newNodeVotes: false,
       clusterExists: false,
-      fs: nodeFs,
       schedule: setImmediate,
       now: () => performance.now(),
       every: inBackground,
@@ -130,16 +139,24 @@ export class WalPersister implements Persister {
       syncPolicy: new AdaptiveSync(),
       log: () => {},
       ...options,
+      fs: guard.fs,
+      guard,
     };
     checkSegmentBytes(settings.segmentBytes);
     await settings.fs.makeDirectory(directory);
     const unlock = await settings.fs.lock(directory);
     try {
+      await guard.start(unlock.path);
       return await WalPersister.#recover(directory, settings, unlock);
     } catch (error) {
       await unlock();
       throw error;
     }
+  }
+
+  /** @internal */
+  get fs(): StorageFs {
+    return this.guard.fs;
   }
 
   /** @internal */
@@ -178,6 +195,9 @@ export class WalPersister implements Persister {
   /** @internal */
   set onFailure(handler: (error: Error) => void) {
     this.#latch.onFailure = handler;
+    // Nobody would hear of a loss that was found before there is a handler.
+    if (this.#closing === null)
+      this.guard.watch((error) => this.#latch.fail(error, this.space.directory));
   }
 
   /** @internal */
@@ -249,7 +269,7 @@ export class WalPersister implements Persister {
     settings: Settings,
     unlock: () => Promise<void>,
   ): Promise<WalPersister> {
-    const { fs, log } = settings;
+    const { fs, log, guard } = settings;
     const identity = await openDirectory(directory, settings);
     const { storageId } = identity;
     const latch = new FailureLatch();
@@ -283,6 +303,7 @@ export class WalPersister implements Persister {
       const recovered = { hardState, snapshot, evicted, entries, commitHint: position.commitHint };
       await reserve.start();
       return new WalPersister({
+        guard,
         latch,
         wal,
         files,
@@ -312,6 +333,7 @@ export class WalPersister implements Persister {
 
   async #shutDown(): Promise<void> {
     this.#reserve.close();
+    this.guard.close();
     try {
       // After a failure, close the files without writing anything.
       if (!this.#latch.failed) await this.#wal.close();

@@ -1,6 +1,6 @@
 /** Several processes with one data directory. */
 import { once } from "node:events";
-import { readFileSync, renameSync, statSync, writeFileSync } from "node:fs";
+import { linkSync, readFileSync, renameSync, statSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { buffer } from "node:stream/consumers";
 import { expect, onTestFinished, test } from "vitest";
@@ -149,8 +149,11 @@ test("attaching requires the token, which only the owner's user can read", async
   expect(statSync(file).mode & 0o777).toBe(0o600);
   const forged = { ...readOwnerFile(dataDir), token: "0".repeat(64) };
   expect(await buffer(connectToOwner(dataDir, forged))).toHaveLength(0);
-  writeFileSync(file, JSON.stringify(forged));
-  await expect(startNode({ dataDir })).rejects.toMatchObject({ code: "LOCKED" });
+  // The owner would stop if its own file changed.
+  const other = tempDir();
+  linkSync(path.join(dataDir, forged.socketName), path.join(other, forged.socketName));
+  writeFileSync(path.join(other, "owner.json"), JSON.stringify(forged));
+  await expect(startNode({ dataDir: other })).rejects.toMatchObject({ code: "LOCKED" });
 });
 
 test.each(["owner", "attached", "client"])(

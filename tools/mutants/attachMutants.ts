@@ -15,8 +15,8 @@ export const attachMutants: readonly Mutant[] = [
     breaks: "a process attaches to an incompatible release",
     layer: "attach",
     file: "embed/localClerk.ts",
-    from: "protocol_version === localProtocolVersion",
-    to: "true",
+    from: "protocol_version !== localProtocolVersion",
+    to: "false",
   },
   {
     name: "attach: any address",

@@ -27,6 +27,7 @@ export interface Mutant extends Edit {
     | "replica"
     | "watch"
     | "storage"
+    | "directory"
     | "lock"
     | "splitBrain"
     | "rpc"

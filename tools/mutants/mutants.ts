@@ -2,6 +2,7 @@ import { accessMutants } from "./accessMutants.js";
 import { attachMutants } from "./attachMutants.js";
 import { clerkMutants } from "./clerkMutants.js";
 import { dataMutants } from "./dataMutants.js";
+import { directoryMutants } from "./directoryMutants.js";
 import { electionMutants } from "./electionMutants.js";
 import { http2Mutants } from "./http2Mutants.js";
 import { identityMutants } from "./identityMutants.js";
@@ -27,6 +28,7 @@ export const mutants: readonly Mutant[] = [
   ...electionMutants,
   ...logMutants,
   ...snapshotMutants,
+  ...directoryMutants,
   ...versionMutants,
   ...joiningMutants,
   ...memberMutants,

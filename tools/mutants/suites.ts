@@ -79,6 +79,11 @@ const suites: Readonly<Record<Layer, Readonly<Record<SuiteName, readonly string[
     scenarios: ["test/kvserver/watch/watch.test.ts"],
     rules: ["test/kvserver/watch/watchHub.test.ts"],
   },
+  directory: {
+    seeds: [],
+    scenarios: [],
+    rules: ["test/raft/persister/lostFiles.test.ts", "test/embed/storeId.test.ts"],
+  },
   storage: {
     ...servers,
     rules: ["test/raft/persister/", "test/lib/nodeFs.test.ts"],

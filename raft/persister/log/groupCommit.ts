@@ -2,9 +2,10 @@
  * Group commit: writes and syncs one batch at a time while the next one accumulates, so the fsync rate depends on disk
  * speed rather than on the number of `save` calls.
  *
- *     add -> request -> (end of tick) -> write -> sync -> callbacks -> next
+ *     add -> request -> (end of tick) -> write -> sync -> check the directory -> callbacks -> next
  */
 import { MiB } from "../../../lib/bytes.js";
+import type { DirectoryGuard } from "../../../lib/directoryGuard.js";
 import { Histogram } from "../../../lib/histogram.js";
 import type { CommitHint } from "../../core/types.js";
 import type { Batch } from "./batch.js";
@@ -22,6 +23,7 @@ export interface GroupCommitEnvironment {
   readonly now: () => number;
   /** Returns true if other large writes are in progress that could delay an fsync. */
   readonly diskIsBusy: () => boolean;
+  readonly guard: DirectoryGuard;
 }
 
 /** Larger batches are written on another thread instead of the event loop. */
@@ -220,7 +222,20 @@ export class GroupCommit {
     }
   }
 
+  /** A synced batch is durable only if a restart would find its file. */
   #finish(batch: Batch): void {
+    const { guard } = this.#environment;
+    if (guard.isIntact(this.#files.path(batch.segment.sequence))) return this.#acknowledge(batch);
+    guard.checkAll().then(
+      () => {
+        this.#acknowledge(batch);
+        this.request();
+      },
+      (error: unknown) => this.#fail(error, batch),
+    );
+  }
+
+  #acknowledge(batch: Batch): void {
     this.#running = false;
     const { callbacks } = batch;
     batch.release();

@@ -47,6 +47,10 @@ export class WatchedPersister implements Persister {
     return this.#inner.syncTimes;
   }
 
+  get fs(): Persister["fs"] {
+    return this.#inner.fs;
+  }
+
   get logBytes(): number {
     return this.#inner.logBytes;
   }

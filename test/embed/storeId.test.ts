@@ -1,0 +1,49 @@
+import { existsSync, readdirSync } from "node:fs";
+import path from "node:path";
+import { expect, test } from "vitest";
+import { LocalClerk, LocalRoute } from "../../embed/localClerk.js";
+import type { WorkerOptions } from "../../embed/options.js";
+import { embeddedStore } from "../../embed/worker/embeddedStore.js";
+import { Instance } from "../../embed/worker/instance.js";
+import { silentLogger } from "../../lib/logger.js";
+import { losses } from "../support/fileLosses.js";
+import { tempDir } from "../support/tempDir.js";
+import { start } from "./instances.js";
+
+/** Uses a store through a route, like an attached process, and closes its owner before anything is lost. */
+async function useStore() {
+  const dataDir = path.join(tempDir(), "data");
+  const owner = await start({ dataDir });
+  const route = new LocalRoute(dataDir);
+  const clerk = new LocalClerk(route);
+  await clerk.put("k", "v");
+  await clerk.close();
+  await owner.close();
+  return { dataDir, route };
+}
+
+test.each([
+  [".", "deleted"],
+  [".", "replaced"],
+  ["node0", "deleted"],
+] as const)("a takeover changes nothing after %s was %s", async (name, loss) => {
+  const { dataDir, route } = await useStore();
+  losses[loss](path.join(dataDir, name));
+  const list = () => existsSync(dataDir) && readdirSync(dataDir, { recursive: true });
+  const before = list();
+  const options = { dataDir, network: null, settings: {} } as WorkerOptions;
+  const heir = new Instance(options, embeddedStore, { log: silentLogger, onFailure() {} });
+  await expect(heir.start(0, route.storeId)).rejects.toMatchObject({ code: "MISSING" });
+  expect(list()).toEqual(before);
+});
+
+test("calls don't reach a new store at the same path", async () => {
+  const { dataDir, route } = await useStore();
+  losses.deleted(path.join(dataDir, "node0"));
+  const next = await start({ dataDir });
+  await next.ready();
+  const clerk = new LocalClerk(route, { timeoutMs: 1_000 });
+  await expect(clerk.put("k", "late")).rejects.toThrow();
+  await clerk.close();
+  expect(await next.clerk.get("k")).toBeUndefined();
+});

@@ -1,0 +1,95 @@
+import type { Mutant } from "./mutant.js";
+
+const layer = "directory";
+
+/** A node stops when its files are deleted or replaced. */
+export const directoryMutants: readonly Mutant[] = [
+  {
+    name: "lost log acknowledged",
+    breaks: "a batch is acknowledged although a restart would not find it",
+    layer,
+    file: "raft/persister/log/groupCommit.ts",
+    from: "guard.isIntact(this.#files.path(batch.segment.sequence))",
+    to: "true",
+  },
+  {
+    name: "lost lock ignored",
+    breaks: "a batch is acknowledged while another process could lock the directory",
+    layer,
+    file: "lib/directoryGuard.ts",
+    from: '[this.#lockPath ?? "", path]',
+    to: "[path]",
+  },
+  {
+    name: "replaced file accepted",
+    breaks: "a copy in the place of a file passes for the file",
+    layer,
+    file: "lib/directoryGuard.ts",
+    from: 'this.#fail(file.path, "replaced");',
+    to: ";",
+  },
+  {
+    name: "overwritten segment accepted",
+    breaks: "the log continues in a segment that an older copy has overwritten",
+    layer,
+    file: "lib/directoryGuard.ts",
+    from: "try { this.#checkLastWrite(file); }",
+    to: "try {}",
+  },
+  {
+    name: "failed check acknowledges",
+    breaks: "a batch is acknowledged although the directory could not be checked",
+    layer,
+    file: "lib/directoryGuard.ts",
+    from: "catch { return false; }",
+    to: "catch (error) { return findShortage(error) !== undefined; }",
+  },
+  {
+    name: "idle node ignores lost files",
+    breaks: "only a write notices that files are lost",
+    layer,
+    file: "lib/directoryGuard.ts",
+    from: "this.#timer && onFailure(error)",
+    to: "error",
+  },
+  {
+    name: "file created in another store",
+    breaks: "a node creates files in a directory that has replaced its own",
+    layer,
+    file: "lib/directoryGuard.ts",
+    from: 'if (mode !== "read") await this.checkAll();',
+    to: "",
+  },
+  {
+    name: "file renamed in another store",
+    breaks: "a node renames files in a directory that has replaced its own",
+    layer,
+    file: "lib/directoryGuard.ts",
+    from: "await this.checkAll(); const file =",
+    to: "const file =",
+  },
+  {
+    name: "file deleted in another store",
+    breaks: "a node deletes files in a directory that has replaced its own",
+    layer,
+    file: "lib/directoryGuard.ts",
+    from: "await this.checkAll(); this.#files.delete(path);",
+    to: "this.#files.delete(path);",
+  },
+  {
+    name: "takeover creates a store",
+    breaks: "an attached process carries on with an empty store",
+    layer,
+    file: "embed/worker/instance.ts",
+    from: "this.#service.storeId = storeId;",
+    to: "",
+  },
+  {
+    name: "attached to another store",
+    breaks: "an attached process carries on with the store of a new owner",
+    layer,
+    file: "embed/localClerk.ts",
+    from: "checkSameStore(store_id, this.storeId, this.#dataDir);",
+    to: "",
+  },
+];
