@@ -1,6 +1,14 @@
 import type { OptionNames } from "../lib/optionNames.js";
+import { none } from "../proto/keyValueParts.js";
 import type { ClerkErrorCode } from "./clerkError.js";
-import type { Attempt, AttemptDone, AttemptFailure, NodeCalls, NodeReply } from "./serverNode.js";
+import {
+  mayHaveExecuted,
+  type Attempt,
+  type AttemptDone,
+  type AttemptFailure,
+  type NodeCalls,
+  type NodeReply,
+} from "./serverNode.js";
 
 /** The deadline and cancellation of one Clerk call. */
 export interface CallOptions {
@@ -30,39 +38,91 @@ export interface Request<Reply extends NodeReply = NodeReply> {
   send(node: NodeCalls, timeoutMs: number, done: AttemptDone<Reply>): Attempt;
 }
 
-/** What the nodes deduplicate a write by. */
-export interface RequestId {
-  readonly session: { readonly clientId: Uint8Array; readonly firstUnfinished: number };
-  readonly id: number;
-  /** Marks the write as finished. */
-  release(): void;
+/** Why a call has ended without a reply. It becomes a `ClerkError` only where the caller awaits it. */
+export class Failure {
+  readonly code: ClerkErrorCode;
+  readonly cause: unknown;
+
+  constructor(code: ClerkErrorCode, cause?: unknown) {
+    this.code = code;
+    this.cause = cause;
+  }
 }
 
-/** One call, from its submission until it settles. At any time, it waits for one thing: see `Calls`. */
+export const timedOut = new Failure("TIMEOUT");
+
+/**
+ * One call, from its submission until it settles. At any time, it waits for one thing: see `Calls`.
+ *
+ * A batch is a call that makes its attempts on behalf of other calls, its members. It stops when all of them have.
+ */
 export class Call<Reply extends NodeReply = NodeReply> {
   readonly request: Request<Reply>;
   /** On the environment's clock. */
   readonly deadline: number;
   /** Ends the current wait. The argument says why, if an attempt is in flight. */
   wake: ((reason?: string) => void) | undefined;
-  /** Set once the call has to fail. */
-  stopped: { readonly code: ClerkErrorCode; readonly cause?: unknown } | undefined;
-  requestId: RequestId | undefined;
-  /** Whether an attempt has an unknown outcome. */
+  /** Set once the caller has stopped waiting, because of its deadline, its signal or `close`. */
+  stopped: Failure | undefined;
+  /** Whether a failed attempt has an unknown outcome. */
   isAmbiguous = false;
+  /** Whether the latest attempt has started and not failed. */
+  isInFlight = false;
   /** The last failure at each address. */
   failures: Map<string, AttemptFailure> | undefined;
+  #batch: Call | undefined;
+  #members: readonly Call[] = none;
+  #stoppedMembers = 0;
 
   constructor(request: Request<Reply>, deadline: number) {
     this.request = request;
     this.deadline = deadline;
   }
 
-  stop(code: ClerkErrorCode, cause?: unknown): void {
-    this.stopped ??= { code, cause };
+  /** @param members at least one call, and none that has stopped. */
+  static batch<Reply extends NodeReply>(
+    request: Request<Reply>,
+    members: readonly Call[],
+  ): Call<Reply> {
+    const batch = new Call(request, Math.max(...members.map((it) => it.deadline)));
+    batch.#members = members;
+    for (const member of members) member.#batch = batch;
+    return batch;
+  }
+
+  stop(failure: Failure): void {
+    if (this.stopped) return;
+    this.stopped = failure;
+    const batch = this.#batch;
+    if (batch && ++batch.#stoppedMembers === batch.#members.length) batch.stop(failure);
     this.wake?.();
-    // At once, so that the caller's next write makes the nodes ignore a delayed attempt of this one.
-    this.requestId?.release();
+  }
+
+  /** Stops the call, or those of its members, whose deadline has passed. */
+  checkDeadline(now: number): void {
+    for (const member of this.#members) member.checkDeadline(now);
+    if (now >= this.deadline) this.stop(timedOut);
+  }
+
+  /** Records a failed attempt. */
+  record(address: string, failure: AttemptFailure): void {
+    this.isInFlight = false;
+    this.isAmbiguous ||= mayHaveExecuted(failure);
+    const failures = (this.failures ??= new Map());
+    // An attempt that the deadline cut short says less than the one before it.
+    if (this.stopped !== timedOut || !failures.has(address)) failures.set(address, failure);
+  }
+
+  /**
+   * Makes the attempts of the call's batch count as its own. Does nothing if the call is in no batch.
+   * @param hasReply whether the batch's last attempt has told this call its outcome.
+   */
+  leaveBatch(hasReply = false): void {
+    const batch = this.#batch;
+    if (batch === undefined) return;
+    this.#batch = undefined;
+    this.isAmbiguous ||= batch.isAmbiguous || (batch.isInFlight && !hasReply);
+    this.failures = batch.failures && new Map(batch.failures);
   }
 }
 
@@ -74,10 +134,6 @@ export class CallQueue {
 
   get size(): number {
     return this.#waiting.size;
-  }
-
-  get calls(): Call[] {
-    return [...this.#waiting.keys()];
   }
 
   /** Resolves to false if the call is woken before it is served. */
@@ -92,14 +148,13 @@ export class CallQueue {
   }
 
   /** Serves the oldest call, which must exist. */
-  serve(): Call {
+  serve(): void {
     const [call, resolve] = (this.#cursor ??= this.#waiting.entries()).next().value!;
     this.#waiting.delete(call);
     resolve(true);
-    return call;
   }
 
   wakeAll(): void {
-    if (this.#waiting.size > 0) for (const call of this.calls) call.wake!();
+    if (this.#waiting.size > 0) for (const call of this.#waiting.keys()) call.wake!();
   }
 }

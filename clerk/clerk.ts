@@ -15,7 +15,7 @@ import type { ChannelCredentials } from "../rpc/authentication.js";
 import { MprpcChannel, type ChannelOptions } from "../rpc/mprpcChannel.js";
 import { rpcDefaults, resolveRpcOptions, type RpcOptions } from "../rpc/options.js";
 import { callOptionNames, type CallOptions } from "./call.js";
-import { Calls, checkTimeout } from "./retry.js";
+import { Calls, checkTimeout } from "./calls.js";
 import { isFromLeader } from "./memberList.js";
 import type { ClerkNode, Endpoint } from "./endpoint.js";
 import type { ServerNode } from "./serverNode.js";

@@ -9,7 +9,7 @@ import { isFromLeader, readMembers, type ClusterMember, type MemberList } from "
 import { checkInteger, checkOptions, invalidArgument } from "./clerkError.js";
 import { callOptionNames, type CallOptions, type Request } from "./call.js";
 import type { Endpoint } from "./endpoint.js";
-import type { Calls, RunOptions } from "./retry.js";
+import type { Calls, RunOptions } from "./calls.js";
 import { unsent, type AttemptFailure, type NodeReply } from "./serverNode.js";
 
 /** Added to the attempt timeout, because the leader may first wait for a previous membership change. */

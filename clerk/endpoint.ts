@@ -113,6 +113,7 @@ export class Endpoint {
       const attemptMs =
         options.attemptTimeoutMs * (isSlow ? maxAttemptTimeouts : 1) + this.#transferMs;
       const node = this.stub.protocolVersion === 1 ? this.#v1 : this.stub;
+      call.isInFlight = true;
       return request.send(node, Math.min(attemptMs, deadline - now), done);
     });
   }
@@ -161,6 +162,7 @@ export class Endpoint {
       const done: AttemptDone<Reply> = (reply, failure) => {
         if (call.wake !== cancel) return;
         if (reply !== null) this.replies++;
+        if (failure !== null) call.record(this.address, failure);
         call.wake = undefined;
         this.#calls.remove(link);
         this.#bytesInFlight -= call.request.bytes;

@@ -11,7 +11,7 @@ import {
   type KvReply,
 } from "../proto/keyValue.js";
 import { callOptionNames, type CallOptions } from "./call.js";
-import type { Calls, Steps } from "./retry.js";
+import type { Calls, Steps } from "./calls.js";
 import { ItemStream, type ItemSource } from "./itemStream.js";
 import { json, text, type Schema, type ValueCodec } from "./codecs.js";
 import { checkOptions, checkInteger, ClerkError, invalidArgument, rethrow } from "./clerkError.js";

@@ -1,10 +1,13 @@
 import { Outcome } from "../proto/keyValue.js";
 import { RpcStatus, type RpcError } from "../rpc/status.js";
 import { ClerkError, type ClerkErrorCode } from "./clerkError.js";
-import type { AttemptFailure } from "./serverNode.js";
+import type { AttemptFailure, NodeReply } from "./serverNode.js";
 import { quoteKey } from "../lib/escape.js";
-import type { Call } from "./call.js";
+import { Failure, type Call } from "./call.js";
 import type { ClusterView } from "./clusterView.js";
+
+/** What an error reports about its call. */
+type CallHistory = Pick<Call, "request" | "isAmbiguous" | "failures">;
 
 /** The action to take after an attempt fails with an RPC status. */
 type Remedy =
@@ -15,7 +18,7 @@ type Remedy =
   /** Fail with this error, because every node would return the same status. */
   | ClerkErrorCode;
 
-export const errorCodes: ReadonlyMap<Outcome, ClerkErrorCode> = new Map([
+const errorCodes: ReadonlyMap<Outcome, ClerkErrorCode> = new Map([
   [Outcome.valueTooLarge, "VALUE_TOO_LARGE"],
   [Outcome.notANumber, "NOT_A_NUMBER"],
   [Outcome.leaseNotFound, "LEASE_NOT_FOUND"],
@@ -24,17 +27,7 @@ export const errorCodes: ReadonlyMap<Outcome, ClerkErrorCode> = new Map([
   [Outcome.futureRevision, "FUTURE_REVISION"],
   [Outcome.tooManyKeys, "TOO_MANY_KEYS"],
   [Outcome.resultTooLarge, "RESULT_TOO_LARGE"],
-]);
-
-/** Statuses that guarantee that the request was not executed, except when the reply was too large. */
-const notExecuted: ReadonlySet<RpcStatus> = new Set([
-  RpcStatus.INVALID_ARGUMENT,
-  RpcStatus.NOT_FOUND,
-  RpcStatus.PERMISSION_DENIED,
-  RpcStatus.RESOURCE_EXHAUSTED,
-  RpcStatus.UNIMPLEMENTED,
-  RpcStatus.FAILED_PRECONDITION,
-  RpcStatus.UNAUTHENTICATED,
+  [Outcome.denied, "PERMISSION_DENIED"],
 ]);
 
 const permanentErrors: ReadonlyMap<RpcStatus, ClerkErrorCode> = new Map([
@@ -49,13 +42,31 @@ const codesByReason = new Map<string | undefined, ClerkErrorCode>([
   ["tooLarge", "TOO_LARGE"],
   ["replyTooLarge", "TOO_LARGE"],
   ["storageFull", "STORE_FULL"],
+  // Waiting for disk space would hold up the later writes that could free some.
+  ["diskFull", "STORE_FULL"],
   ["corrupt", "CORRUPT"],
   ["rejected", "REJECTED"],
 ]);
 
-export function mayHaveExecuted({ sent, status, reason }: AttemptFailure): boolean {
-  if (reason === "notLeader") return false;
-  return sent && (!notExecuted.has(status) || reason === "replyTooLarge");
+export function isKnownOutcome(outcome: Outcome): boolean {
+  return outcome <= Outcome.sessionExpired || errorCodes.has(outcome);
+}
+
+/** Returns the reply of a call that has succeeded. @throws ClerkError */
+export function unwrap<Reply extends NodeReply>(
+  result: Reply | Failure,
+  call: Call,
+  view: ClusterView,
+): Reply {
+  if (result instanceof Failure) throw toCallError(result, call, view);
+  const code = errorCodes.get(result.outcome);
+  if (code === undefined) return result;
+  // The outcome of a write is recorded in its session, so no earlier attempt can have succeeded.
+  throw toCallError(
+    new Failure(code),
+    { request: call.request, isAmbiguous: false, failures: undefined },
+    view,
+  );
 }
 
 export function getRemedy({ status, reason }: AttemptFailure): Remedy {
@@ -76,7 +87,7 @@ const codesByConnection = new Map<string | undefined, ClerkErrorCode>([
  * @param isLastChance whether to disregard the nodes that are down.
  */
 export function findMisconfiguration(
-  { failures }: Call,
+  { failures }: CallHistory,
   { endpoints }: ClusterView,
   isLastChance: boolean,
 ): ClerkErrorCode | undefined {
@@ -98,10 +109,12 @@ const textsByReason = new Map<string | undefined, string>([
   ["leaderChanged", "lost its leadership"],
 ]);
 
-/** Creates the error of a call that has stopped. */
-export function toCallError(call: Call, view: ClusterView): ClerkError {
+function toCallError(
+  { code: stop, cause }: Failure,
+  call: CallHistory,
+  view: ClusterView,
+): ClerkError {
   const { name, key, isWrite } = call.request;
-  const { code: stop, cause } = call.stopped!;
   const mayHaveHappened = isWrite && call.isAmbiguous;
   const subject = key === undefined ? `the ${name}` : `the ${name} of ${quoteKey(key)}`;
   const ofWrite = mayHaveHappened ? "may have been applied" : "was not applied";
@@ -129,7 +142,7 @@ export function toCallError(call: Call, view: ClusterView): ClerkError {
   );
 }
 
-function classifyTimeout(call: Call, view: ClusterView): ClerkErrorCode {
+function classifyTimeout(call: CallHistory, view: ClusterView): ClerkErrorCode {
   const all = [...(call.failures?.values() ?? [])];
   const hasFailed =
     all.some(({ status }) => status !== RpcStatus.CANCELLED) ||

@@ -7,12 +7,15 @@ import type {
   ReadRequest,
   WatchReply,
   WatchRequest,
+  WriteBatchReply,
+  WriteBatchRequest,
   WriteRequest,
 } from "../proto/keyValue.js";
 import {
   keepAliveMethod,
   readMethod,
   watchMethod,
+  writeBatchMethod,
   writeMethod,
   type Init,
 } from "../proto/keyValueCodecs.js";
@@ -68,6 +71,14 @@ export class RaftServerRpcUtil implements ServerNode {
 
   write(request: Init<WriteRequest>, timeoutMs: number, done: AttemptDone<KvReply>): Attempt {
     return this.call(writeMethod, request, timeoutMs, done);
+  }
+
+  writeBatch(
+    request: Init<WriteBatchRequest>,
+    timeoutMs: number,
+    done: AttemptDone<WriteBatchReply>,
+  ): Attempt {
+    return this.call(writeBatchMethod, request, timeoutMs, done);
   }
 
   read(request: Init<ReadRequest>, timeoutMs: number, done: AttemptDone<KvReply>): Attempt {

@@ -6,6 +6,8 @@ import type {
   ReadRequest,
   WatchReply,
   WatchRequest,
+  WriteBatchReply,
+  WriteBatchRequest,
   WriteRequest,
 } from "../proto/keyValue.js";
 import type { Init } from "../proto/keyValueCodecs.js";
@@ -64,6 +66,22 @@ export const notLeader: AttemptFailure = {
   sent: true,
 };
 
+/** Statuses that guarantee that the request was not executed, except when the reply was too large. */
+const notExecuted: ReadonlySet<RpcStatus> = new Set([
+  RpcStatus.INVALID_ARGUMENT,
+  RpcStatus.NOT_FOUND,
+  RpcStatus.PERMISSION_DENIED,
+  RpcStatus.RESOURCE_EXHAUSTED,
+  RpcStatus.UNIMPLEMENTED,
+  RpcStatus.FAILED_PRECONDITION,
+  RpcStatus.UNAUTHENTICATED,
+]);
+
+export function mayHaveExecuted({ sent, status, reason }: AttemptFailure): boolean {
+  if (reason === "notLeader") return false;
+  return sent && (!notExecuted.has(status) || reason === "replyTooLarge");
+}
+
 /** Called exactly once, and never synchronously. */
 export type AttemptDone<Reply> = (reply: Reply | null, failure: AttemptFailure | null) => void;
 
@@ -105,6 +123,11 @@ export interface ServerNode {
   /** Why the node can't be reached; null if it has responded since, or has not been tried. */
   readonly connectionError?: Error | null;
   write(request: Init<WriteRequest>, timeoutMs: number, done: AttemptDone<KvReply>): Attempt;
+  writeBatch(
+    request: Init<WriteBatchRequest>,
+    timeoutMs: number,
+    done: AttemptDone<WriteBatchReply>,
+  ): Attempt;
   read(request: Init<ReadRequest>, timeoutMs: number, done: AttemptDone<KvReply>): Attempt;
   keepAlive(
     request: Init<KeepAliveRequest>,
@@ -126,7 +149,7 @@ export interface ServerNode {
 /** The methods that calls use. `V1Stub` provides them for a C++ node. */
 export type NodeCalls = Pick<
   ServerNode,
-  "write" | "read" | "keepAlive" | "watch" | "openSession" | "call"
+  "write" | "writeBatch" | "read" | "keepAlive" | "watch" | "openSession" | "call"
 >;
 
 /** Completes an attempt without sending it. */

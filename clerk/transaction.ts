@@ -14,7 +14,7 @@ import {
 } from "../proto/keyValue.js";
 import type { Init } from "../proto/keyValueCodecs.js";
 import { callOptionNames, type CallOptions } from "./call.js";
-import type { Calls } from "./retry.js";
+import type { Calls } from "./calls.js";
 import { checkInteger, checkOptions, ClerkError, invalidArgument } from "./clerkError.js";
 import {
   readSettingNames,

@@ -4,7 +4,7 @@ import { delay } from "../lib/environment.js";
 import { OperationKind, Outcome, Relation, Target, type KvReply } from "../proto/keyValue.js";
 import type { CallOptions } from "./call.js";
 import { ClerkError, type ClerkErrorCode } from "./clerkError.js";
-import type { Calls } from "./retry.js";
+import type { Calls } from "./calls.js";
 
 /** The options of `Namespace.add` and `Namespace.update`. */
 export interface UpdateOptions extends CallOptions {

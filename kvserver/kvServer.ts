@@ -29,10 +29,10 @@ import type { ServiceParts } from "./requests/serviceParts.js";
 import { decodeBoostOp, isBoostOp } from "./state/cpp/boostOp.js";
 import {
   accessKind,
-  decodeWrite,
+  decodeWrites,
   getWriteCredential,
   sessionKind,
-  writeKind,
+  hasWrites,
 } from "./state/log/entries.js";
 import { KvStateMachine } from "./state/kvStateMachine.js";
 import { restoreState } from "./state/stateRestore.js";
@@ -189,7 +189,7 @@ export class KvServer extends ReplicaServer<KvStateMachine, KvOptions> implement
   }
 
   canForward(command: Uint8Array): boolean {
-    return hasHead(command) && (command[0] === writeKind || command[0] === sessionKind);
+    return hasHead(command) && (hasWrites(command) || command[0] === sessionKind);
   }
 
   override drain(): Promise<void> {
@@ -209,17 +209,20 @@ export class KvServer extends ReplicaServer<KvStateMachine, KvOptions> implement
 
   protected override admit(command: Uint8Array): RequestError | null {
     const alarm = findAlarm(this.raft.members);
-    if (alarm !== undefined && command[0] === writeKind) {
-      const rejection = checkAlarm(alarm, decodeWrite(command), this.machine.data);
-      if (rejection !== null) return rejection;
-    }
+    if (alarm !== undefined && hasWrites(command))
+      for (const write of decodeWrites(command)) {
+        const rejection = checkAlarm(alarm, write, this.machine.data);
+        if (rejection !== null) return rejection;
+      }
     const full = this.#checkQuota(command);
     return full === null ? null : RequestError.of("storageFull", full);
   }
 
   protected override addsNoData(command: Uint8Array): boolean {
-    if (command[0] !== writeKind) return !isBoostOp(command);
-    return findGrowing(decodeWrite(command), this.machine.data).length === 0;
+    if (!hasWrites(command)) return !isBoostOp(command);
+    return decodeWrites(command).every(
+      (write) => findGrowing(write, this.machine.data).length === 0,
+    );
   }
 
   protected override describeState(): mprpc.maintenance.v1.StatusReply.$Properties {
@@ -287,9 +290,12 @@ export class KvServer extends ReplicaServer<KvStateMachine, KvOptions> implement
   #checkQuota(command: Uint8Array): string | null {
     const { state, storageQuota } = this;
     if (storageQuota.hasCapacity(state)) return null;
-    if (command[0] === writeKind) {
+    if (hasWrites(command)) {
       const { read } = resolveCredential(getWriteCredential(command), state.machine.users);
-      return storageQuota.checkWrite(state, decodeWrite(command), read);
+      for (const write of decodeWrites(command)) {
+        const full = storageQuota.checkWrite(state, write, read);
+        if (full !== null) return full;
+      }
     }
     if (!isBoostOp(command)) return null;
     return storageQuota.checkWrite(state, toTxn(decodeBoostOp(command)), unrestrictedUser.read);

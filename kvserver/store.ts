@@ -10,7 +10,7 @@ import type {
   WatchRequest,
   WriteRequest,
 } from "../proto/keyValue.js";
-import type { Init } from "../proto/keyValueCodecs.js";
+import type { Init, ReceivedBatch } from "../proto/keyValueCodecs.js";
 import type { MethodDescriptor, StreamSource } from "../rpc/service.js";
 import type { MprpcController } from "../rpc/mprpcController.js";
 import type { EncodedResult, EntryFormat } from "./state/results.js";
@@ -38,7 +38,7 @@ export interface ResultOptions extends RequestOptions {
 }
 
 export interface StoreReply {
-  /** Unless it is `ok` or `comparedFalse`, nothing was changed. Never `wrongLeader` or `denied`, which are errors. */
+  /** Unless it is `ok` or `comparedFalse`, nothing was changed. Never `wrongLeader`, and `denied` only in a batch. */
   readonly outcome: Outcome;
   /** The revision after a write, or that was read. With `compacted`, the oldest readable one. */
   readonly revision: number;
@@ -142,6 +142,14 @@ export interface Store {
     controller: MprpcController,
     options: ResultOptions,
     done: RequestCallback<StoreReply>,
+  ): void;
+
+  /** Like `txn`, for several writes of one session. See `WriteBatch` in proto/keyValue.proto. */
+  batch(
+    request: ReceivedBatch,
+    controller: MprpcController,
+    options: ResultOptions,
+    done: RequestCallback<readonly StoreReply[]>,
   ): void;
 
   /** Reads ranges at one revision. Without reads it is a read barrier, which any authenticated user may call. */

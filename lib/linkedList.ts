@@ -7,18 +7,26 @@ export interface Link<T> {
 /** For items that come and go at a high rate. A `Set` keeps rehashing then, and its old tables burden the garbage collector. */
 export class LinkedList<T> {
   size = 0;
+  #first: Link<T> | null = null;
   #last: Link<T> | null = null;
+
+  /** The link of the oldest item. */
+  get first(): Link<T> | null {
+    return this.#first;
+  }
 
   /** Pass the result to `remove`, once. */
   add(item: T): Link<T> {
     const link: Link<T> = { item, previous: this.#last, next: null };
-    if (this.#last !== null) this.#last.next = link;
+    if (this.#last === null) this.#first = link;
+    else this.#last.next = link;
     this.size++;
     return (this.#last = link);
   }
 
   remove(link: Link<T>): void {
-    if (link.previous !== null) link.previous.next = link.next;
+    if (link.previous === null) this.#first = link.next;
+    else link.previous.next = link.next;
     if (link.next === null) this.#last = link.previous;
     else link.next.previous = link.previous;
     link.previous = link.next = null;
@@ -28,7 +36,7 @@ export class LinkedList<T> {
   /** The oldest item comes first. */
   toArray(): T[] {
     const items = [];
-    for (let link = this.#last; link !== null; link = link.previous) items.push(link.item);
-    return items.toReversed();
+    for (let link = this.#first; link !== null; link = link.next) items.push(link.item);
+    return items;
   }
 }

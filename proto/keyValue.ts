@@ -103,6 +103,10 @@ export interface WriteRequest extends Txn {
   readonly firstUnfinished: number;
 }
 
+export interface WriteBatchRequest {
+  readonly writes: readonly WriteRequest[];
+}
+
 export interface KvEntry {
   readonly key: Uint8Array;
   readonly value: Uint8Array;
@@ -132,6 +136,12 @@ export interface KvReply {
   readonly ageMs?: number;
   /** Only in a `ReadReply`. */
   readonly history?: Uint8Array;
+}
+
+export interface WriteBatchReply {
+  readonly outcome: Outcome;
+  readonly leader: number;
+  readonly replies: readonly KvReply[];
 }
 
 export interface ReadRequest {

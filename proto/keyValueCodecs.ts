@@ -21,6 +21,8 @@ import type {
   WatchEvent,
   WatchReply,
   WatchRequest,
+  WriteBatchReply,
+  WriteBatchRequest,
   WriteRequest,
   Range,
 } from "./keyValue.js";
@@ -41,10 +43,15 @@ import {
   type Init,
 } from "./keyValueParts.js";
 import { replicated } from "./limits.js";
-import { writeRequestCodec } from "./writeRequestCodec.js";
+import { writeBatchRequestCodec, writeRequestCodec } from "./writeRequestCodec.js";
 
 export type { Init } from "./keyValueParts.js";
-export { writeRequestCodec, type ReceivedWrite } from "./writeRequestCodec.js";
+export {
+  writeBatchRequestCodec,
+  writeRequestCodec,
+  type ReceivedBatch,
+  type ReceivedWrite,
+} from "./writeRequestCodec.js";
 
 // --- Write and Read
 
@@ -141,10 +148,39 @@ function readKvReply(reader: MessageReader, isReadReply: boolean): KvReply {
   return { outcome, leader, revision, results, ageMs, history };
 }
 
+const readWriteReply = (reader: MessageReader): KvReply => readKvReply(reader, false);
+
 export const writeReplyCodec = handCodec<KvReply, KvReplyInit>(
   "WriteReply",
   writeKvReply,
-  (reader) => readKvReply(reader, false),
+  readWriteReply,
+);
+
+export interface WriteBatchReplyInit extends Init<Omit<WriteBatchReply, "replies">> {
+  readonly replies?: readonly KvReplyInit[];
+}
+
+export const writeBatchReplyCodec = handCodec<WriteBatchReply, WriteBatchReplyInit>(
+  "WriteBatchReply",
+  ({ outcome, leader, replies }, writer) => {
+    writeNumber(writer, tag.varint1, outcome);
+    writeNumber(writer, tag.varint2, leader);
+    writeParts(writer, tag.bytes3, replies, writeKvReply);
+  },
+  (reader) => {
+    let outcome: Outcome = 0;
+    let leader = 0;
+    let replies: readonly KvReply[] = none;
+    while (reader.pos < reader.len) {
+      const field = reader.tag();
+      if (field === tag.varint1) outcome = reader.int32() as Outcome;
+      else if (field === tag.varint2) leader = reader.int32();
+      else if (field === tag.bytes3)
+        replies = add(replies, readPart(reader, readWriteReply), "replies");
+      else reader.skipType(field & 7);
+    }
+    return { outcome, leader, replies };
+  },
 );
 
 export const readRequestCodec = handCodec<ReadRequest, Init<ReadRequest>>(
@@ -315,6 +351,11 @@ export const writeMethod: MethodDescriptor<Init<WriteRequest>, KvReply> = {
   ...KeyValueMethods.Write,
   request: writeRequestCodec,
   response: writeReplyCodec,
+};
+export const writeBatchMethod: MethodDescriptor<Init<WriteBatchRequest>, WriteBatchReply> = {
+  ...KeyValueMethods.WriteBatch,
+  request: writeBatchRequestCodec,
+  response: writeBatchReplyCodec,
 };
 export const readMethod: MethodDescriptor<Init<ReadRequest>, KvReply> = {
   ...KeyValueMethods.Read,

@@ -1,4 +1,4 @@
-import { MiB } from "../lib/bytes.js";
+import { KiB, MiB } from "../lib/bytes.js";
 
 /** Limits that the state machine enforces. They are not configurable, because replicas would diverge. */
 export const replicated = {
@@ -28,10 +28,14 @@ export const replicated = {
   maxClientIdBytes: 256,
   /** Maximum size of a user name, and so of a session's owner. */
   maxUserNameBytes: 64,
-  /** Maximum number of reads, ranges or leases in a `KeyValue` request. */
+  /** Maximum number of reads, writes, ranges or leases in a `KeyValue` request. */
   maxRequestItems: 1024,
-  /** Maximum number of comparisons and operations in a transaction, including nested ones. */
+  /** Maximum number of comparisons and operations in a transaction or a batch, including nested ones. */
   maxTxnItems: 8192,
+  /** Once the writes of a batch have visited this many keys, the rest of them are left to the client's next batch. */
+  maxBatchKeys: 16_384,
+  /** The same for the bytes that they return or copy. Only the last reply to a batch can therefore be large. */
+  maxBatchResultBytes: 256 * KiB,
   /** Maximum nesting depth of transactions. */
   maxTxnDepth: 32,
   /** Total size of all users and roles: enough for about 5,000 users. */

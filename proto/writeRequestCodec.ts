@@ -1,4 +1,4 @@
-/** The `WriteRequest` codec. The state machine uses it too, because log entries store the client's request verbatim. */
+/** The codecs of writes. The state machine uses them too, because log entries store the client's request verbatim. */
 import { noBytes } from "../lib/bytes.js";
 import { handCodec, writeBorrowedBytes, tag, writeBytes, writeNumber } from "../rpc/handCodec.js";
 import { ByteWriter } from "../rpc/byteWriter.js";
@@ -10,6 +10,7 @@ import type {
   Relation,
   Target,
   Txn,
+  WriteBatchRequest,
   WriteRequest,
 } from "./keyValue.js";
 import {
@@ -30,6 +31,12 @@ import { replicated } from "./limits.js";
 
 /** A decoded WriteRequest. */
 export interface ReceivedWrite extends WriteRequest {
+  /** The original encoded request. */
+  readonly encoded: Uint8Array;
+}
+
+/** A decoded WriteBatchRequest. */
+export interface ReceivedBatch extends WriteBatchRequest {
   /** The original encoded request. */
   readonly encoded: Uint8Array;
 }
@@ -198,7 +205,6 @@ class DecodedWrite implements ReceivedWrite {
 
 function readWriteRequest(reader: MessageReader): ReceivedWrite {
   const request = new DecodedWrite(reader);
-  decoded.items = 0;
   decoded.depth = 0;
   while (reader.pos < reader.len) {
     const field = reader.tag();
@@ -210,15 +216,37 @@ function readWriteRequest(reader: MessageReader): ReceivedWrite {
   return request;
 }
 
+function writeWriteRequest(request: Init<WriteRequest>, writer: ByteWriter): void {
+  writeBytes(writer, tag.bytes1, request.clientId);
+  writeNumber(writer, tag.varint2, request.requestId);
+  writeNumber(writer, tag.varint3, request.firstUnfinished);
+  writeTxn(request, writer);
+}
+
 export const writeRequestCodec = handCodec<ReceivedWrite, Init<WriteRequest>>(
   "WriteRequest",
-  (request, writer) => {
-    writeBytes(writer, tag.bytes1, request.clientId);
-    writeNumber(writer, tag.varint2, request.requestId);
-    writeNumber(writer, tag.varint3, request.firstUnfinished);
-    writeTxn(request, writer);
+  writeWriteRequest,
+  (reader) => {
+    decoded.items = 0;
+    return readWriteRequest(reader);
   },
-  readWriteRequest,
+);
+
+export const writeBatchRequestCodec = handCodec<ReceivedBatch, Init<WriteBatchRequest>>(
+  "WriteBatchRequest",
+  ({ writes }, writer) => writeParts(writer, tag.bytes1, writes, writeWriteRequest),
+  (reader) => {
+    const encoded = reader.buf.subarray(reader.pos, reader.len);
+    let writes: readonly WriteRequest[] = none;
+    // The writes share the limit of one transaction.
+    decoded.items = 0;
+    while (reader.pos < reader.len) {
+      const field = reader.tag();
+      if (field === tag.bytes1) writes = add(writes, readPart(reader, readWriteRequest), "writes");
+      else rejectUnknownField(field, "the batch");
+    }
+    return { writes, encoded };
+  },
 );
 
 /** Encoded requests share buffers of this size, because allocating one for each would double their cost. */

@@ -1,4 +1,5 @@
 /** OpenTelemetry tracing: one client span and one server span per call. */
+import type { AsyncResource } from "node:async_hooks";
 import type * as OpenTelemetry from "@opentelemetry/api";
 import type { Context, Span, SpanKind, Tracer } from "@opentelemetry/api";
 import { getErrorMessage } from "../lib/errors.js";
@@ -12,7 +13,7 @@ import type {
 } from "./interceptor.js";
 import { loadOpenTelemetry } from "./loadOpenTelemetry.cjs";
 import type { Metadata } from "./metadata.js";
-import type { RpcChannel, RpcService } from "./service.js";
+import type { MethodDescriptor, RpcChannel, RpcService } from "./service.js";
 import { RpcError, RpcStatus, statusName } from "./status.js";
 import { InterceptedChannel } from "./client/interceptChannel.js";
 import type { ServerAddress } from "./client/dial.js";
@@ -59,6 +60,23 @@ export function traceOwnService(service: RpcService): RpcService {
   return found === null ? service : interceptService(service, [found.server()], (_, it) => it);
 }
 
+/**
+ * For calls that share one request, whose own span can't be in all of their traces. Creates a client span in the async
+ * context of each caller, which lasts until `request` has resolved.
+ */
+export function traceCallers(
+  method: MethodDescriptor,
+  callers: readonly { readonly context: AsyncResource }[],
+  request: Promise<unknown>,
+): void {
+  const found = tracing();
+  if (found === null) return;
+  const spans = callers.map(({ context }) =>
+    context.runInAsyncScope(() => found.startClientSpan(method)),
+  );
+  void request.then(() => spans.forEach((span) => span.end()));
+}
+
 /** Statuses that mark a server span as failed, per OpenTelemetry's gRPC conventions. */
 const serverErrors: ReadonlySet<RpcStatus> = new Set([
   RpcStatus.UNKNOWN,
@@ -103,8 +121,12 @@ class Tracing {
     };
   }
 
+  startClientSpan(method: MethodDescriptor): Span {
+    return this.#start({ method }, this.#api.SpanKind.CLIENT, this.#api.context.active()).span;
+  }
+
   #start(
-    { method }: InterceptedCall,
+    { method }: Pick<InterceptedCall, "method">,
     kind: SpanKind,
     parent: Context,
     address: Record<string, string | number | undefined> = {},
@@ -120,13 +142,13 @@ class Tracing {
 
 class CallSpan {
   readonly context: Context;
+  readonly span: Span;
   readonly #api: Api;
-  readonly #span: Span;
   readonly #isError: (status: RpcStatus) => boolean;
 
   constructor(api: Api, span: Span, context: Context, isError: (status: RpcStatus) => boolean) {
     this.#api = api;
-    this.#span = span;
+    this.span = span;
     this.context = context;
     this.#isError = isError;
   }
@@ -171,8 +193,8 @@ class CallSpan {
   #fail(error: unknown): void {
     const status = error instanceof RpcError ? error.status : RpcStatus.INTERNAL;
     if (this.#isError(status)) {
-      this.#span.setAttribute("error.type", statusName(status));
-      this.#span.setStatus({
+      this.span.setAttribute("error.type", statusName(status));
+      this.span.setStatus({
         code: this.#api.SpanStatusCode.ERROR,
         message: getErrorMessage(error),
       });
@@ -182,8 +204,8 @@ class CallSpan {
 
   #end(status: RpcStatus): void {
     // The span has already ended.
-    if (!this.#span.isRecording()) return;
-    this.#span.setAttribute("rpc.response.status_code", statusName(status));
-    this.#span.end();
+    if (!this.span.isRecording()) return;
+    this.span.setAttribute("rpc.response.status_code", statusName(status));
+    this.span.end();
   }
 }

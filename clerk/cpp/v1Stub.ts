@@ -81,7 +81,7 @@ export class V1Stub implements NodeCalls {
       !Object.values(more).some(Boolean);
     if (!isPlain) return unsent(done, null, unsupported);
     if (key.length + value.length > maxBytes) return unsent(done, null, tooLarge);
-    // The node would skip a session's writes that arrive out of order.
+    // The node knows no sessions.
     if (request.firstUnfinished) return unsent(done, sessionUnknown, null);
     const Op = kind === OperationKind.put ? writes.Put : writes.Append;
     const args = {
@@ -110,6 +110,7 @@ export class V1Stub implements NodeCalls {
     return this.#node.get(args, timeoutMs, convertReplies(done));
   }
 
+  readonly writeBatch = reject;
   readonly keepAlive = reject;
   readonly openSession = reject;
 

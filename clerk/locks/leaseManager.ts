@@ -1,7 +1,7 @@
 import { type Timer, maxTimerMs } from "../../lib/environment.js";
 import { OperationKind, Outcome, type KeepAliveReply, type KvReply } from "../../proto/keyValue.js";
 import { replicated } from "../../proto/limits.js";
-import type { Calls, Steps } from "../retry.js";
+import type { Calls, Steps } from "../calls.js";
 import { checkOptions, checkInteger, ClerkError, rethrow } from "../clerkError.js";
 import { clerkLimits } from "../options.js";
 import {

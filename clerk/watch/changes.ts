@@ -8,7 +8,7 @@ import { delay, type ClerkEnvironment, type Timer } from "../../lib/environment.
 import { Outcome, type WatchReply, type WatchRequest } from "../../proto/keyValue.js";
 import type { Init } from "../../proto/keyValueCodecs.js";
 import { RpcError, RpcStatus } from "../../rpc/status.js";
-import type { Calls } from "../retry.js";
+import type { Calls } from "../calls.js";
 import type { Endpoint } from "../endpoint.js";
 import type { NodeCalls, NodeReply, WatchStream } from "../serverNode.js";
 import { ClerkError } from "../clerkError.js";

@@ -7,7 +7,7 @@ import type {
   WatchEvent as StoredEvent,
 } from "../../proto/keyValue.js";
 import { callOptionNames, type CallOptions } from "../call.js";
-import type { Calls } from "../retry.js";
+import type { Calls } from "../calls.js";
 import { ItemStream, type ItemSource } from "../itemStream.js";
 import {
   checkInteger,
@@ -153,7 +153,7 @@ class WatchEvents<Out> implements ItemSource<WatchEvent<Out>> {
     this.#ranges = ranges;
     this.#options = { ...options, signal, timeoutMs: options.timeoutMs ?? Infinity };
     this.started = this.#start(fromRevision, toReadSource(options));
-    calls.holdWrites(this.started);
+    calls.writes.holdUntil(this.started);
   }
 
   async next(): Promise<readonly WatchEvent<Out>[]> {

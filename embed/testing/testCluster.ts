@@ -86,7 +86,7 @@ export class TestCluster extends LocalCluster<KvServer, Settings> {
     }
     // A Clerk replaces its session before it expires, but can't know that it has. In an expired session, a write whose
     // first attempt is lost fails with SESSION_EXPIRED.
-    for (const { calls } of this.#clerks) calls.requestIds.discard();
+    for (const { calls } of this.#clerks) calls.writes.discardSession();
     this.#clock.advance(ms);
   }
 

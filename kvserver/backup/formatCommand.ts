@@ -13,7 +13,8 @@ import {
   getWriteCredential,
   historyKind,
   decodeSession,
-  decodeWrite,
+  decodeWrites,
+  batchKind,
   SessionAction,
   sessionKind,
   writeKind,
@@ -44,13 +45,16 @@ export function formatCommand(command: Uint8Array, keysOnly: boolean): string {
       const owner = escapeBytes(decodeOwner(credential));
       return `kind=session action=${Object.keys(SessionAction)[action]} client=${escapeBytes(clientId)} owner=${owner} time=${timeMs}`;
     }
-    case writeKind: {
-      const request = decodeWrite(command);
-      const { compares, operations, otherwise } = request;
-      const session = sessionFields(request, decodeOwner(getWriteCredential(command)), timeMs);
-      const steps = [...operations, ...otherwise].map((step) => operationFields(step, keysOnly));
-      const counts = `compares=${compares.length} otherwise=${otherwise.length}`;
-      return ["kind=write", session, counts, ...steps].join(" ");
+    case writeKind:
+    case batchKind: {
+      const owner = decodeOwner(getWriteCredential(command));
+      const writes = decodeWrites(command).flatMap((request) => {
+        const { compares, operations, otherwise } = request;
+        const steps = [...operations, ...otherwise].map((step) => operationFields(step, keysOnly));
+        const counts = `compares=${compares.length} otherwise=${otherwise.length}`;
+        return [sessionFields(request, owner, timeMs), counts, ...steps];
+      });
+      return [command[0] === writeKind ? "kind=write" : "kind=batch", ...writes].join(" ");
     }
     default: {
       const op = decodeBoostOp(command);

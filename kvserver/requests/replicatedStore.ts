@@ -11,8 +11,14 @@ import {
   type WatchRequest,
   type WriteRequest,
 } from "../../proto/keyValue.js";
-import { keepAliveMethod, type Init, type ReceivedWrite } from "../../proto/keyValueCodecs.js";
+import {
+  keepAliveMethod,
+  type Init,
+  type ReceivedBatch,
+  type ReceivedWrite,
+} from "../../proto/keyValueCodecs.js";
 import { none } from "../../proto/keyValueParts.js";
+import { replicated } from "../../proto/limits.js";
 import { createOperation, toReceivedWrite } from "../../proto/writeRequestCodec.js";
 import { nativeVersion } from "../../raft/core/index.js";
 import type { MethodDescriptor, StreamSource } from "../../rpc/service.js";
@@ -21,7 +27,14 @@ import type { MprpcController } from "../../rpc/mprpcController.js";
 import type { AccessCheck } from "./accessControl.js";
 import { checkLeases, checkReads, checkTxn, checkWriter } from "../state/users/permissions.js";
 import { encodeSessionOp, encodeWriteOp, type OpRules } from "../state/cpp/opEntries.js";
-import { decodeWrite, encodeSession, encodeWrite, SessionAction } from "../state/log/entries.js";
+import type { BatchOutput } from "../state/kvStateMachine.js";
+import {
+  batchKind,
+  decodeWrite,
+  encodeSession,
+  encodeWrite,
+  SessionAction,
+} from "../state/log/entries.js";
 import { canWrite, hasResults } from "../state/log/operationRules.js";
 import {
   packOutcome,
@@ -30,7 +43,7 @@ import {
   unpackRevision,
   type PackedOutcome,
 } from "../state/packedOutcome.js";
-import { Output } from "../state/results.js";
+import { countResultBytes, Output } from "../state/results.js";
 import type {
   Authorization,
   LeaseListing,
@@ -46,7 +59,14 @@ import type {
 import type { WatchOptions } from "../watch/events.js";
 import type { WatchAccess } from "../watch/watcher.js";
 import type { KeepAlives, KeepAlivesConfig } from "./keepAlives.js";
-import { checkKeepAlive, checkRead, checkWatch, checkWrite, checkClientId } from "./validation.js";
+import {
+  checkBatch,
+  checkKeepAlive,
+  checkRead,
+  checkWatch,
+  checkWrite,
+  checkClientId,
+} from "./validation.js";
 import { describeLeases } from "./leaseReads.js";
 import { LocalReads, type LocalRead } from "./localReads.js";
 import type { PendingRequest } from "../../cluster/replica/pendingRequests.js";
@@ -63,6 +83,12 @@ export interface ReplicatedStoreConfig
 interface Write {
   readonly txn: ReceivedWrite;
   readonly request: PendingRequest<StoreReply>;
+  readonly options: ResultOptions;
+}
+
+/** The same for a batch of writes. */
+interface Batch extends ReceivedBatch {
+  readonly request: PendingRequest<readonly StoreReply[]>;
   readonly options: ResultOptions;
 }
 
@@ -178,6 +204,29 @@ export class ReplicatedStore implements Store {
     // Skip the closure in the common case.
     if (access.isUnrestricted(controller)) return this.#write(write);
     this.#authorize("Write", check, txn.encoded.length, request, options, () => this.#write(write));
+  }
+
+  batch(
+    { writes, encoded }: ReceivedBatch,
+    controller: MprpcController,
+    options: ResultOptions,
+    done: RequestCallback<readonly StoreReply[]>,
+  ): void {
+    const { raft, state, requests } = this.#config;
+    const invalid = checkBatch(writes, this.#config.options.maxKeyBytes);
+    if (invalid !== null) return done(RequestError.of("invalid", invalid));
+    if (options.redirects === true && !raft.getState().isLeader) return done(notLeaderError);
+    if (raft.clusterVersion < nativeVersion)
+      return done(
+        RequestError.of("unsupported", "a cluster in C++-compatible mode accepts no batches"),
+      );
+    const request = requests.add(controller, done);
+    // Checking the writes as one transaction bounds the work of the check.
+    const check: AccessCheck = (user) =>
+      checkTxn(concatenate(writes), user, state.machine) ?? checkWriter(user);
+    this.#authorize("WriteBatch", check, encoded.length, request, options, () =>
+      this.#writeBatch({ writes, encoded, request, options }),
+    );
   }
 
   range(
@@ -487,6 +536,66 @@ export class ReplicatedStore implements Store {
     proposals.propose({ request, command, leaderOnly, output, applied });
   }
 
+  #writeBatch(batch: Batch): void {
+    const { access, proposals } = this.#config;
+    const { writes, encoded, request, options } = batch;
+    const { controller } = request;
+    const limits = this.#localReads.getLimits(options);
+    const command = encodeWrite(encoded, access.getCredential(controller), limits, batchKind);
+    const reservations = writes.map((txn) =>
+      hasResults(txn) ? this.#memory.open(controller.origin) : null,
+    );
+    const outputs = reservations.map((it) => it && new Output(options.format, it.reserve));
+    const output: BatchOutput = { outputs, outcomes: [] };
+    const applied = (packed: PackedOutcome): void => {
+      // The user's credential is no longer valid, so none of the writes was applied.
+      if (unpackOutcome(packed) === Outcome.denied)
+        return request.finish(this.#explainDenial(writes[0]!, controller));
+      for (const [at, it] of outputs.entries())
+        if (it?.results === null) reservations[at]!.release();
+      this.#replyToBatch(batch, output);
+      for (const it of reservations) it?.releaseWhenSent();
+    };
+    proposals.propose({
+      request,
+      command,
+      leaderOnly: options.redirects === true,
+      output,
+      applied,
+    });
+  }
+
+  /** Collects the replies in order. Only results that have to be recomputed make it wait. */
+  #replyToBatch({ writes, request, options }: Batch, { outputs, outcomes }: BatchOutput): void {
+    const { controller } = request;
+    const replies: StoreReply[] = [];
+    let bytes = 0;
+    const add = (reply: StoreReply): void => {
+      // This reports the denial to the audit log.
+      if (reply.outcome === Outcome.denied)
+        this.#explainDenial(writes[replies.length]!, controller);
+      replies.push(reply);
+      bytes += countResultBytes(reply.results ?? none);
+    };
+    const collect = (): void => {
+      while (replies.length < outcomes.length && bytes < replicated.maxBatchResultBytes) {
+        const at = replies.length;
+        const reply = findReply(writes[at]!, outcomes[at]!, outputs[at]!);
+        if (reply === null)
+          return this.#recomputeResults(writes[at]!, outcomes[at]!, controller, options, resume);
+        add(reply);
+      }
+      request.finish(replies);
+    };
+    const resume = (reply: StoreReply): void => {
+      add(reply);
+      // Large results must be sent before this callback returns. Otherwise, keep the stack from growing with the batch.
+      if (bytes >= replicated.maxBatchResultBytes) request.finish(replies);
+      else queueMicrotask(collect);
+    };
+    collect();
+  }
+
   /** Logs the write as an `Op`, because the log has no transactions until the cluster version has been raised. */
   #writeOp(write: Write): void {
     const { raft, clock, compatibility, requests, proposals } = this.#config;
@@ -505,40 +614,43 @@ export class ReplicatedStore implements Store {
   }
 
   /** @param output the results that were captured when the entry was applied, if any. */
-  #reply(write: Write, packed: PackedOutcome, output: Output | null): void {
-    const { txn, request } = write;
-    const outcome = unpackOutcome(packed);
-    if (outcome === Outcome.denied)
-      return request.finish(this.#explainDenial(txn, request.controller));
-    if (outcome > Outcome.comparedFalse || !hasResults(txn))
-      return request.finish(createReply(packed, none));
-    if (output === null || output.results === null) return this.#recomputeResults(write, packed);
-    request.finish(createReply(packed, output.results));
+  #reply({ txn, request, options }: Write, packed: PackedOutcome, output: Output | null): void {
+    const { controller } = request;
+    if (unpackOutcome(packed) === Outcome.denied)
+      return request.finish(this.#explainDenial(txn, controller));
+    const reply = findReply(txn, packed, output);
+    if (reply !== null) return request.finish(reply);
+    request.timeLeftMs = Infinity;
+    this.#recomputeResults(txn, packed, controller, options, (it) => request.finish(it));
   }
 
   /**
    * Replies to a retry, or to a write whose results did not fit in memory when it was applied. The results follow from
    * the state before the write. The outcome is reported even if they can't be produced in time.
    */
-  #recomputeResults({ txn, request, options }: Write, packed: PackedOutcome): void {
+  #recomputeResults(
+    txn: WriteRequest,
+    packed: PackedOutcome,
+    controller: MprpcController,
+    options: ResultOptions,
+    respond: (reply: StoreReply) => void,
+  ): void {
     const { state, requests } = this.#config;
     const { data } = state.machine;
-    const reply = (results: StoreReply["results"]): void =>
-      request.finish(createReply(packed, results));
+    const reply = (results: StoreReply["results"]): void => respond(createReply(packed, results));
     const [outcome, revision] = [unpackOutcome(packed), revisionBefore(packed)];
     if (revision < data.floor) return reply(null);
-    const read = requests.add<StoreReply["results"]>(request.controller, (results) =>
+    const read = requests.add<StoreReply["results"]>(controller, (results) =>
       reply(results instanceof RequestError ? null : results),
     );
     read.unpin = data.pin(revision);
-    request.timeLeftMs = Infinity;
     const done: LocalRead["done"] = (again, _revision, results) =>
       read.finish(again === outcome ? results : null);
     const succeeded = outcome === Outcome.ok;
     this.#localReads.run({ txn, revision, succeeded, options, request: read, done });
   }
 
-  #explainDenial(txn: ReceivedWrite, controller: MprpcController): RequestError {
+  #explainDenial(txn: WriteRequest, controller: MprpcController): RequestError {
     const { access, state } = this.#config;
     const check: AccessCheck = (user) =>
       checkTxn(txn, user, state.machine) ?? {
@@ -603,6 +715,26 @@ export class ReplicatedStore implements Store {
       else requests.retry(request, () => this.#callLeader(method, message, request, received));
     });
   }
+}
+
+function concatenate(writes: readonly WriteRequest[]): WriteRequest {
+  return {
+    ...writes[0]!,
+    compares: writes.flatMap((it) => it.compares),
+    operations: writes.flatMap((it) => it.operations),
+    otherwise: writes.flatMap((it) => it.otherwise),
+  };
+}
+
+/** Returns the reply to a write that has been applied, or null if its results were not captured in `output`. */
+function findReply(
+  txn: WriteRequest,
+  packed: PackedOutcome,
+  output: Output | null,
+): StoreReply | null {
+  if (unpackOutcome(packed) > Outcome.comparedFalse || !hasResults(txn))
+    return createReply(packed, none);
+  return output?.results ? createReply(packed, output.results) : null;
 }
 
 function createReply(packed: PackedOutcome, results: StoreReply["results"]): StoreReply {

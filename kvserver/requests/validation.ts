@@ -36,6 +36,21 @@ export function checkWrite(request: WriteRequest, maxKeyBytes: number): string |
   );
 }
 
+export function checkBatch(writes: readonly WriteRequest[], maxKeyBytes: number): string | null {
+  const [first] = writes;
+  if (first === undefined) return "a batch requires at least one write";
+  if (first.firstUnfinished === 0)
+    return "a batch requires a session: call OpenSession, and set first_unfinished";
+  let lastId = first.firstUnfinished - 1;
+  for (const { clientId, requestId, firstUnfinished } of writes) {
+    if (!equalBytes(clientId, first.clientId) || firstUnfinished !== first.firstUnfinished)
+      return "the writes of a batch must have the same client_id and first_unfinished";
+    if (requestId <= lastId) return "the request IDs of a batch must ascend from first_unfinished";
+    lastId = requestId;
+  }
+  return findFirstError("writes", writes, checkWrite, maxKeyBytes);
+}
+
 function checkTxn({ compares, operations, otherwise }: Txn, maxKeyBytes: number): string | null {
   return (
     findFirstError("compares", compares, checkCompare, maxKeyBytes) ??

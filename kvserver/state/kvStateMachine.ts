@@ -1,8 +1,8 @@
 import { getLogTime, isForStateMachine, UnknownCommandError } from "../../cluster/commandHead.js";
 import type { PartHash, RawStateMachine, SnapshotKind } from "../../cluster/rawStateMachine.js";
-import { runToEnd, type Job } from "../../lib/scheduler.js";
+import { bytesPerKey, keysPerStep, runToEnd, type Job } from "../../lib/scheduler.js";
 import { noBytes } from "../../lib/bytes.js";
-import { Outcome, type WriteRequest } from "../../proto/keyValue.js";
+import { OperationKind, Outcome, type WriteRequest } from "../../proto/keyValue.js";
 import { replicated } from "../../proto/limits.js";
 import type { Write } from "../../proto/operations.js";
 import { firstVersion, nativeVersion, type ClusterVersion } from "../../raft/core/index.js";
@@ -22,13 +22,15 @@ import {
   getWriteLimits,
   historyKind,
   decodeSession,
-  decodeWrite,
+  decodeWrites,
+  batchKind,
   SessionAction,
   sessionKind,
   writeKind,
 } from "./log/entries.js";
 import { decodeHistoryEntry, noRetention, type Retention } from "./log/historyEntry.js";
 import { getRenewedLeases } from "./log/leaseEntry.js";
+import { isPlainWrite } from "./log/operationRules.js";
 import { decodePlainPut, type PlainPut } from "./log/plainPut.js";
 import { SkipList } from "../skipList.js";
 import { applyWrites } from "./applyWrites.js";
@@ -41,13 +43,27 @@ import { Sessions } from "./sessions.js";
 /** Memory overhead per key or shared lease. */
 const itemOverheadBytes = 128;
 
+/** Receives the outcomes and results of a batch, on the node that replies to it. */
+export interface BatchOutput {
+  /** One per write, or null if the write has no results. */
+  readonly outputs: readonly (Output | null)[];
+  /** Gets the outcome of each write that the batch reaches. */
+  readonly outcomes: PackedOutcome[];
+}
+
+/** The total cost of the transactions of one command. */
+interface Spent {
+  keys: number;
+  bytes: number;
+}
+
 /**
  * The replicated state: data, leases, and the sessions that provide exactly-once semantics.
  *
  * `apply` is deterministic: it uses no clock, randomness or per-node settings, so replicas that have applied the same
  * log are identical (Raft §5.3, State Machine Safety). Reads never modify the state.
  */
-export class KvStateMachine implements RawStateMachine<Output> {
+export class KvStateMachine implements RawStateMachine<Output | BatchOutput> {
   readonly leases = new LeaseTable();
   readonly data = new SkipList(this.leases, replicated.cppHistoryBytes);
   readonly sessions = new Sessions();
@@ -145,24 +161,30 @@ export class KvStateMachine implements RawStateMachine<Output> {
   }
 
   /** Like `begin`, but runs to completion, and accepts any command of a log. */
-  apply(command: Uint8Array, index: number, output: Output | null = null): PackedOutcome {
+  apply(
+    command: Uint8Array,
+    index: number,
+    output: Output | BatchOutput | null = null,
+  ): PackedOutcome {
     if (!isForStateMachine(command)) return this.#done(Outcome.ok);
     const started = this.begin(command, index, output);
     return typeof started === "number" ? started : runToEnd(started);
   }
 
   /**
-   * Applies the committed command at `index`, or returns a job that does so. The job's changes become visible together
-   * in its last step, and no other command may be applied before that.
-   * @param output receives the results of a transaction, unless it is a duplicate.
+   * Applies the committed command at `index`, or returns a job that does so. The changes of each transaction become
+   * visible together, and no other command may be applied until the job has finished.
+   * @param output receives the results of a transaction, unless it is a duplicate. A Batch takes a `BatchOutput`.
    * @throws UnknownCommandError if the command was written by a newer version.
    */
   begin(
     command: Uint8Array,
     index: number,
-    output: Output | null,
+    output: Output | BatchOutput | null,
   ): PackedOutcome | Job<PackedOutcome> {
-    if (command[0] === writeKind) return this.#applyWrite(command, index, output);
+    if (command[0] === writeKind) return this.#applyWrite(command, index, output as Output | null);
+    if (command[0] === batchKind)
+      return this.#applyBatch(command, index, output as BatchOutput | null);
     if (command[0] === leaseKind) return this.#renewAndExpire(command);
     if (command[0] === accessKind) return this.#replaceAccess(command);
     if (command[0] === sessionKind) return this.#applySession(command, index);
@@ -185,18 +207,45 @@ export class KvStateMachine implements RawStateMachine<Output> {
     const user = resolveCredential(getWriteCredential(command), this.users);
     if (user.rejection !== null) return this.#done(Outcome.denied);
     const put = decodePlainPut(command);
-    if (put !== null && (user.isAdmin || user.write.includes({ key: put.key, end: noBytes })))
-      return this.#write("Put", put, user.sessionOwner);
-    return this.#runTransaction(command, index, user, output);
+    if (put !== null && mayPut(user, put.key)) return this.#write("Put", put, user.sessionOwner);
+    return this.#runTransaction(this.#decodeWrites(command, index)[0]!, command, user, output);
+  }
+
+  /**
+   * Applies each write as if it had its own entry. A costly batch ends early, because it delays all later entries,
+   * including the renewals of leases. Its client then sends the remaining writes again.
+   */
+  *#applyBatch(command: Uint8Array, index: number, batch: BatchOutput | null): Job<PackedOutcome> {
+    this.sessions.advanceClock(getLogTime(command));
+    const user = resolveCredential(getWriteCredential(command), this.users);
+    if (user.rejection !== null) return this.#done(Outcome.denied);
+    const spent: Spent = { keys: 0, bytes: 0 };
+    let stepEnd = keysPerStep;
+    for (const [at, request] of this.#decodeWrites(command, index).entries()) {
+      const put = toPlainPut(request);
+      const packed =
+        put !== null && mayPut(user, put.key)
+          ? this.#write("Put", put, user.sessionOwner)
+          : yield* this.#runTransaction(request, command, user, batch?.outputs[at] ?? null, spent);
+      batch?.outcomes.push(packed);
+      if (spent.keys >= replicated.maxBatchKeys || spent.bytes >= replicated.maxBatchResultBytes)
+        break;
+      const work = at + spent.keys + spent.bytes / bytesPerKey;
+      // Authorizing the leases of a transaction may take a whole step, which its cost does not show.
+      if (work < stepEnd && (user.isAdmin || put !== null)) continue;
+      stepEnd = work + keysPerStep;
+      yield;
+    }
+    return this.#done(Outcome.ok);
   }
 
   *#runTransaction(
+    request: WriteRequest,
     command: Uint8Array,
-    index: number,
     user: User,
     output: Output | null,
+    spent: Spent = { keys: 0, bytes: 0 },
   ): Job<PackedOutcome> {
-    const request = this.#decodeWrite(command, index);
     const { clientId, requestId, firstUnfinished } = request;
     const known = this.sessions.admit(clientId, requestId, firstUnfinished, user.sessionOwner);
     if (known !== null) return known;
@@ -213,6 +262,8 @@ export class KvStateMachine implements RawStateMachine<Output> {
       writer: user,
     });
     const outcome = yield* evaluation.run(request);
+    spent.keys += evaluation.cost.keys;
+    spent.bytes += evaluation.cost.bytes;
     if (outcome === Outcome.ok || outcome === Outcome.comparedFalse) {
       // Leases have an owner even while access control is disabled, so that they are protected once it is enabled.
       const owner = user.name || (decodeCredential(getWriteCredential(command))?.name ?? "");
@@ -290,11 +341,23 @@ export class KvStateMachine implements RawStateMachine<Output> {
     return packOutcome(outcome, this.data.revision);
   }
 
-  #decodeWrite(command: Uint8Array, index: number): WriteRequest {
+  #decodeWrites(command: Uint8Array, index: number): readonly WriteRequest[] {
     try {
-      return decodeWrite(command);
+      return decodeWrites(command);
     } catch (error) {
       throw new UnknownCommandError(index, error);
     }
   }
+}
+
+function mayPut(user: User, key: Uint8Array): boolean {
+  return user.isAdmin || user.write.includes({ key, end: noBytes });
+}
+
+/** Like `decodePlainPut`, for a request that is already decoded. */
+function toPlainPut(request: WriteRequest): PlainPut | null {
+  if (!isPlainWrite(request)) return null;
+  const { clientId, requestId, firstUnfinished } = request;
+  const { kind, key, value } = request.operations[0]!;
+  return kind === OperationKind.put ? { clientId, requestId, firstUnfinished, key, value } : null;
 }

@@ -46,6 +46,16 @@ export function createResult(
   return { chunks, count, more, entryCount, nextKey, succeeded, results, revision };
 }
 
+/** Returns the size of all entries, including those of nested results. */
+export function countResultBytes(results: readonly EncodedResult[]): number {
+  let bytes = 0;
+  for (const result of results) {
+    for (const chunk of result.chunks) bytes += chunk.length;
+    bytes += countResultBytes(result.results);
+  }
+  return bytes;
+}
+
 /** A chunk is closed at this size, so that no step copies a large buffer. */
 const chunkBytes = 512 * KiB;
 

@@ -1,5 +1,4 @@
 import { copyIntoLarger, noBytes, toLatin1 } from "../../lib/bytes.js";
-import type { OutcomeWindow } from "./outcomeWindow.js";
 import type { PackedOutcome } from "./packedOutcome.js";
 
 const minSlots = 16;
@@ -16,7 +15,7 @@ export interface SessionRecord {
   /** Time of the last request, in log time. */
   readonly lastActiveMs: number;
   /**
-   * Outcomes of the requests from `floor` on, with 0 for one that has not been applied. There are no trailing zeros.
+   * Outcomes of the requests from `floor` on, with 0 for one that was skipped. There are no trailing zeros.
    */
   readonly outcomes: readonly PackedOutcome[];
 }
@@ -27,7 +26,7 @@ export interface SessionOwner {
   /** The sentinel slot of the owner's LRU list. */
   readonly sentinel: number;
   sessions: number;
-  /** Sum of the spans of the owner's outcome windows. Maintained by `Sessions`. */
+  /** Number of outcomes in the owner's sessions. Maintained by `Sessions`. */
   outcomes: number;
 }
 
@@ -74,7 +73,7 @@ class LruLists {
 export class SessionTable {
   #openedFlags = new Uint8Array(minSlots);
   #floors = new Float64Array(minSlots);
-  #floorOutcomes = new Float64Array(minSlots);
+  #outcomeCounts = new Int32Array(minSlots);
   #lastActiveTimesMs = new Float64Array(minSlots);
   readonly #globalList = new LruLists();
   readonly #ownerLists = new LruLists();
@@ -82,7 +81,8 @@ export class SessionTable {
   readonly #ownersByName = new Map<string, SessionOwner>();
   #owners: (SessionOwner | null)[] = [null];
   #clientIds: Uint8Array[] = [noBytes];
-  #outcomeWindows: (OutcomeWindow | null)[] = [null];
+  /** These arrays are only appended to, so a copy of the table can share them: it has its own `#outcomeCounts`. */
+  #outcomes: PackedOutcome[][] = [[]];
   #slotsFree: number[] = [];
   #count = 0;
 
@@ -119,7 +119,7 @@ export class SessionTable {
     this.#globalList.unlink(slot);
     this.#removeFromOwner(slot);
     this.#clientIds[slot] = noBytes;
-    this.#outcomeWindows[slot] = null;
+    this.#outcomes[slot] = [];
     this.#slotsFree.push(slot);
     this.#count--;
   }
@@ -158,43 +158,38 @@ export class SessionTable {
     return this.#floors[slot]!;
   }
 
-  setFloor(slot: number, id: number): void {
+  /** Discards the outcomes below `id`, which must not be below the current floor. */
+  raiseFloor(slot: number, id: number): void {
+    const kept = this.outcomes(slot).slice(id - this.floor(slot));
     this.#floors[slot] = id;
+    this.#outcomes[slot] = kept;
+    this.#outcomeCounts[slot] = kept.length;
   }
 
-  /** The outcome of request `floor`, or 0 if it has not been applied. */
-  floorOutcome(slot: number): PackedOutcome {
-    return this.#floorOutcomes[slot]!;
+  /** See `SessionRecord.outcomes`. */
+  outcomes(slot: number): readonly PackedOutcome[] {
+    return this.#outcomes[slot]!;
   }
 
-  setFloorOutcome(slot: number, outcome: PackedOutcome): void {
-    this.#floorOutcomes[slot] = outcome;
+  /** @param id must exceed every ID that has an outcome. */
+  addOutcome(slot: number, id: number, outcome: PackedOutcome): void {
+    const outcomes = this.#outcomes[slot]!;
+    while (outcomes.length < id - this.floor(slot)) outcomes.push(0);
+    this.#outcomeCounts[slot] = outcomes.push(outcome);
   }
 
-  /**
-   * Outcomes of the requests after `floor`. Null for a client with one request in flight, so most sessions need no
-   * allocation of their own.
-   */
-  laterOutcomes(slot: number): OutcomeWindow | null {
-    return this.#outcomeWindows[slot]!;
-  }
-
-  setLaterOutcomes(slot: number, window: OutcomeWindow | null): void {
-    this.#outcomeWindows[slot] = window;
-  }
-
-  /** Returns a read-only copy that shares the outcome windows with the original. */
+  /** Returns a copy for `records`, which later changes don't affect. */
   copy(): SessionTable {
     const copy = new SessionTable();
     const slots = this.#clientIds.length;
     copy.#openedFlags = this.#openedFlags.slice(0, slots);
     copy.#floors = this.#floors.slice(0, slots);
-    copy.#floorOutcomes = this.#floorOutcomes.slice(0, slots);
+    copy.#outcomeCounts = this.#outcomeCounts.slice(0, slots);
     copy.#lastActiveTimesMs = this.#lastActiveTimesMs.slice(0, slots);
     copy.#globalList.newer = this.#globalList.newer.slice(0, slots);
     copy.#owners = this.#owners.slice();
     copy.#clientIds = this.#clientIds.slice();
-    copy.#outcomeWindows = this.#outcomeWindows.slice();
+    copy.#outcomes = this.#outcomes.slice();
     copy.#count = this.#count;
     return copy;
   }
@@ -208,27 +203,18 @@ export class SessionTable {
         opened: this.isOpened(slot),
         floor: this.floor(slot),
         lastActiveMs: this.lastActiveMs(slot),
-        outcomes: this.#outcomes(slot),
+        outcomes: this.outcomes(slot).slice(0, this.#outcomeCounts[slot]),
       };
     }
-  }
-
-  #outcomes(slot: number): PackedOutcome[] {
-    const floor = this.floor(slot);
-    const later = this.laterOutcomes(slot);
-    const first = this.floorOutcome(slot);
-    if (later === null || later.span === 0) return first === 0 ? [] : [first];
-    const outcomes = [first];
-    for (let i = 1; i <= later.span; i++) outcomes.push(later.get(floor + i));
-    return outcomes;
   }
 
   #allocate(): number {
     const slot = this.#slotsFree.pop() ?? this.#clientIds.length;
     if (slot === this.#openedFlags.length) this.#grow();
     this.#clientIds[slot] = noBytes;
-    this.#floorOutcomes[slot] = 0;
-    this.#outcomeWindows[slot] = null;
+    this.#floors[slot] = 0;
+    this.#outcomeCounts[slot] = 0;
+    this.#outcomes[slot] = [];
     this.#owners[slot] = null;
     this.#globalList.init(slot);
     this.#ownerLists.init(slot);
@@ -259,7 +245,7 @@ export class SessionTable {
     const slots = this.#openedFlags.length * 2;
     this.#openedFlags = copyIntoLarger(this.#openedFlags, new Uint8Array(slots));
     this.#floors = copyIntoLarger(this.#floors, new Float64Array(slots));
-    this.#floorOutcomes = copyIntoLarger(this.#floorOutcomes, new Float64Array(slots));
+    this.#outcomeCounts = copyIntoLarger(this.#outcomeCounts, new Int32Array(slots));
     this.#lastActiveTimesMs = copyIntoLarger(this.#lastActiveTimesMs, new Float64Array(slots));
     this.#globalList.grow(slots);
     this.#ownerLists.grow(slots);

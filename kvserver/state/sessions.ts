@@ -3,7 +3,6 @@ import { ByteHash } from "../mvcc/byteHash.js";
 import { compareBytes, equalBytes, noBytes } from "../../lib/bytes.js";
 import { Outcome } from "../../proto/keyValue.js";
 import { HashIndex } from "../mvcc/hashIndex.js";
-import { OutcomeWindow } from "./outcomeWindow.js";
 import { packOutcome, type PackedOutcome } from "./packedOutcome.js";
 import { SessionTable, type SessionOwner, type SessionRecord } from "./sessionTable.js";
 
@@ -20,16 +19,20 @@ export interface SessionLimits {
 /** Placeholder outcome for a request that the client has already finished, and whose reply it will ignore. */
 const finished: PackedOutcome = packOutcome(Outcome.ok, 0);
 const sessionExpired: PackedOutcome = packOutcome(Outcome.sessionExpired, 0);
+/** The outcome of a request that a later one has overtaken: its session can no longer apply it. */
+const skipped = sessionExpired;
 
 /**
  * Client sessions, which record request outcomes for deduplication (Raft dissertation §6.3). They are derived
  * only from the log, so all replicas have the same sessions in the same LRU order.
  *
- * An opened session may have many requests in flight. Each request reports which IDs the client has finished,
- * and their outcomes are discarded.
+ * A request is applied only if its ID exceeds that of every request that its session has applied, as with the original's
+ * `clientLastSeq`. A delayed request therefore takes effect in its place or never. In an opened session, each request also
+ * names the first ID of its batch. The client has finished all earlier ones, so their outcomes are discarded.
  *
- *     id    1 2 3 4 | 5* 6* 7 8 9* 10 ...           | floor + maxSessionWindow
- *           finished| floor      (* applied)         \ rejected from here
+ *     id    1 2 3 4 | 5* 6* 7 8 9* | 10 11 ...      | floor + maxSessionWindow
+ *           finished| floor        | may be applied \ rejected from here
+ *                     (* applied; 7 and 8 were skipped, and will never be)
  *
  * A client that opens no session, such as a C++ clerk, gets an implicit one. It has one request in flight, and
  * its `floor` is its last request ID. Requests without a client ID are not deduplicated.
@@ -45,9 +48,7 @@ export class Sessions {
   readonly #index = new HashIndex();
   readonly #hasher = new ByteHash();
   #clockMs = 0;
-  /** Incremented by each snapshot. Windows from older epochs may be shared with a snapshot, so they are copy-on-write. */
-  #epoch = 0;
-  /** Sum of the spans of all outcome windows. */
+  /** Number of outcomes in all sessions. */
   #outcomes = 0;
   /** Session slot and request ID of the last admitted request. */
   #admittedSlot = 0;
@@ -128,16 +129,9 @@ export class Sessions {
     const slot = this.#admittedSlot;
     if (slot === 0) return;
     const table = this.#table;
-    const later = table.laterOutcomes(slot);
-    if (this.#admittedId !== table.floor(slot)) {
-      const window = this.#writable(slot, later);
-      const { span } = window;
-      window.set(this.#admittedId, outcome);
-      this.#countOutcomes(slot, window.span - span);
-      return;
-    }
-    table.setFloorOutcome(slot, outcome);
-    if (later?.span === 0) table.setLaterOutcomes(slot, null);
+    const before = table.outcomes(slot).length;
+    table.addOutcome(slot, this.#admittedId, outcome);
+    this.#countOutcomes(slot, table.outcomes(slot).length - before);
   }
 
   /** Evicts sessions while too many outcomes are cached. Call this after `record`. */
@@ -149,7 +143,7 @@ export class Sessions {
     }
   }
 
-  /** Returns a request's recorded outcome, or null if this node has not applied it. */
+  /** Returns a request's recorded outcome, or null if it may still be applied. */
   lookup(
     clientId: Uint8Array,
     requestId: number,
@@ -166,7 +160,6 @@ export class Sessions {
    * about 1 ms for 100,000 sessions.
    */
   snapshot(): Iterable<SessionRecord> {
-    this.#epoch++;
     return this.#table.copy().records();
   }
 
@@ -210,30 +203,16 @@ export class Sessions {
   #findOutcome(slot: number, id: number): PackedOutcome | null {
     const floor = this.#table.floor(slot);
     if (id < floor) return finished;
-    const outcome =
-      id === floor
-        ? this.#table.floorOutcome(slot)
-        : (this.#table.laterOutcomes(slot)?.get(id) ?? 0);
-    return outcome === 0 ? null : outcome;
+    const outcomes = this.#table.outcomes(slot);
+    if (id - floor >= outcomes.length) return null;
+    return outcomes[id - floor] || skipped;
   }
 
   #raiseFloor(slot: number, floor: number): void {
-    const later = this.#table.laterOutcomes(slot);
-    this.#table.setFloor(slot, floor);
-    this.#table.setFloorOutcome(slot, later?.get(floor) ?? 0);
-    if (later === null) return;
-    const window = this.#writable(slot, later);
-    const { span } = window;
-    window.raise(floor + 1);
-    this.#countOutcomes(slot, window.span - span);
-  }
-
-  #writable(slot: number, window: OutcomeWindow | null): OutcomeWindow {
-    if (window?.epoch === this.#epoch) return window;
-    const changed =
-      window?.clone(this.#epoch) ?? new OutcomeWindow(this.#table.floor(slot) + 1, this.#epoch);
-    this.#table.setLaterOutcomes(slot, changed);
-    return changed;
+    const table = this.#table;
+    const before = table.outcomes(slot).length;
+    table.raiseFloor(slot, floor);
+    this.#countOutcomes(slot, table.outcomes(slot).length - before);
   }
 
   /** Returns the slot of the session that `owner` may use under this client ID, or 0. */
@@ -257,11 +236,11 @@ export class Sessions {
     const table = this.#table;
     const slot = this.#find(clientId, owner);
     if (slot === 0 || owner.length === 0 || table.owner(slot).name.length > 0) return slot;
-    const span = table.laterOutcomes(slot)?.span ?? 0;
-    this.#countOutcomes(slot, -span);
+    const count = table.outcomes(slot).length;
+    this.#countOutcomes(slot, -count);
     table.setOwner(slot, owner);
     table.touch(slot, this.#clockMs);
-    this.#countOutcomes(slot, span);
+    this.#countOutcomes(slot, count);
     return slot;
   }
 
@@ -292,7 +271,7 @@ export class Sessions {
     if (this.#table.size >= this.#limits.maxSessions)
       this.#evict(({ name, sessions }) => sessions + (equalBytes(name, owner) ? 1.5 : 0));
     const slot = this.#table.create(owner, new Uint8Array(clientId), opened);
-    this.#table.setFloor(slot, floor);
+    this.#table.raiseFloor(slot, floor);
     this.#table.touch(slot, this.#clockMs);
     this.#index.add(this.#hasher.hash(clientId), slot);
     return slot;
@@ -302,7 +281,7 @@ export class Sessions {
     const table = this.#table;
     const clientId = table.clientId(slot);
     this.#index.remove(this.#hasher.hash(clientId), slot);
-    this.#countOutcomes(slot, -(table.laterOutcomes(slot)?.span ?? 0));
+    this.#countOutcomes(slot, -table.outcomes(slot).length);
     table.destroy(slot);
   }
 }

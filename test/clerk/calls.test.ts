@@ -103,12 +103,12 @@ describe("a deadline", () => {
     const puts = Array.from({ length: 5_000 }, () => getFailure(clerk.put("a", "1")));
     await clock.advance(30_000);
     const errors = await Promise.all(puts);
-    expect(errors.filter((error) => error.mayHaveHappened)).toHaveLength(2);
+    expect(errors.filter((error) => error.mayHaveHappened)).toHaveLength(1);
     expect(nodes[0]!.requests.filter((request) => request.put?.Key[0] === 97)).toHaveLength(
-      // Two calls, each retried after every attempt timeout.
+      // The first call, retried after every attempt timeout.
       nodes[0]!.requests.length,
     );
-    expect(new Set(nodes[0]!.requests.map((request) => request.put!.RequestId)).size).toBe(2);
+    expect(new Set(nodes[0]!.requests.map((request) => request.put!.RequestId)).size).toBe(1);
   });
 
   it("limits each attempt", async () => {
@@ -150,8 +150,11 @@ describe("a deadline", () => {
     const before = clock.timerCount;
     const puts = Array.from({ length: 100 }, () => clerk.put("a", "1"));
     // The fake node holds one timer per request.
-    expect(clock.timerCount).toBe(before + 100);
-    for (const request of nodes[0]!.open) request.reply("OK");
+    expect(clock.timerCount).toBe(before + 1);
+    nodes[0]!.only.reply("OK");
+    await settled();
+    expect(clock.timerCount).toBe(before + 1);
+    nodes[0]!.only.reply("OK");
     await Promise.all(puts);
     await clerk.close();
     expect(clock.timerCount).toBe(0);
@@ -291,10 +294,10 @@ describe("close", () => {
 });
 
 describe("concurrency limits", () => {
-  it("sends maxCallsInFlight calls concurrently and queues the rest in order", async () => {
+  it("sends maxCallsInFlight reads concurrently and queues the rest in order", async () => {
     const { clerk, nodes } = await openedHarness(1, { maxCallsInFlight: 2 });
     const calls = ["a", "b", "c", "d"].map((key) =>
-      key === "c" ? clerk.get(key) : clerk.put(key, "1"),
+      key === "c" ? clerk.get(key) : clerk.getEntry(key),
     );
     expect(nodes[0]!.open.map((request) => request.key)).toEqual(["a", "b"]);
     nodes[0]!.open[1]!.reply("OK");
@@ -308,10 +311,10 @@ describe("concurrency limits", () => {
     expect(nodes[0]!.requests.map((request) => request.key)).toEqual(["a", "b", "c", "d"]);
   });
 
-  it("rejects calls beyond maxQueuedCalls", async () => {
+  it.each(["delete", "has"] as const)("rejects a %s beyond maxQueuedCalls", async (method) => {
     const { clerk, nodes } = await openedHarness(1, { maxCallsInFlight: 1, maxQueuedCalls: 2 });
-    const calls = ["a", "b", "c"].map((key) => clerk.put(key, "1"));
-    const failure = await getFailure(clerk.put("d", "1"));
+    const calls = ["a", "b", "c"].map((key) => clerk[method](key));
+    const failure = await getFailure(clerk[method]("d"));
     expect(failure).toMatchObject({ code: "OVERLOADED", mayHaveHappened: false });
     for (let left = 3; left > 0; left--) {
       nodes[0]!.only.reply("OK");

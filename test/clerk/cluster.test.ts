@@ -149,10 +149,13 @@ it("applies each write once when the leader fails between the commit and the res
   /** IDs of successful writes, split by whether the response was dropped or delivered. */
   const [dropped, delivered] = [new Set<unknown>(), new Set<unknown>()];
   class LossyNode extends RaftServerRpcUtil {
-    override write(...[request, timeoutMs, done]: Parameters<ServerNode["write"]>): Attempt {
-      return super.write(request, timeoutMs, (reply, failure) => {
+    override writeBatch(
+      ...[request, timeoutMs, done]: Parameters<ServerNode["writeBatch"]>
+    ): Attempt {
+      return super.writeBatch(request, timeoutMs, (reply, failure) => {
         if (reply?.outcome !== Outcome.ok) return done(reply, failure);
-        (isDropping ? dropped : delivered).add(request.requestId);
+        for (const { requestId } of request.writes!)
+          (isDropping ? dropped : delivered).add(requestId);
         if (!isDropping) return done(reply, failure);
         // Like a real attempt whose response is lost, this one times out.
         const timeout = { status: RpcStatus.DEADLINE_EXCEEDED, text: "no response", sent: true };
@@ -175,7 +178,7 @@ it("applies each write once when the leader fails between the commit and the res
   const sums = await Promise.all(adds);
   expect(await cluster.leader()).not.toBe(oldLeader);
   expect([...dropped].filter((id) => delivered.has(id))).toHaveLength(count);
-  expect(sums.toSorted((a, b) => a - b)).toEqual(sums.map((_, index) => index + 1));
+  expect(sums).toEqual(sums.map((_, index) => index + 1));
 });
 
 it.each<[string, string, (store: Namespace) => Promise<unknown>]>([

@@ -137,12 +137,11 @@ describe("putIfAbsent", () => {
     withStore(
       async ({ cluster, clerk, model }) => {
         cluster.faults = { rate: 0.3, leaderChange: 0.05, expiry: 0 };
-        const races = Array.from({ length: 40 }, async (_, key) => {
+        for (let key = 0; key < 40; key++) {
           const values = ["a", "b", "c"];
           const won = await Promise.all(values.map((value) => clerk.putIfAbsent(`${key}`, value)));
           expect(values.filter((_value, at) => won[at])).toEqual([model.data[key]]);
-        });
-        await Promise.all(races);
+        }
         expect(model.duplicates).toBeGreaterThan(0);
       },
       { attemptTimeoutMs: 100 },

@@ -67,7 +67,7 @@ const faultsArbitrary = fc.record({
 
 const clustersArbitrary = fc.constantFrom<ProtocolVersion[]>([2], [2, 2, 2], [1, 1, 1], [1, 2, 2]);
 
-it("acknowledged appends are applied exactly once, failed ones never, and indeterminate ones at most once", async () => {
+it("acknowledged appends are applied exactly once and in order, failed ones never, and indeterminate ones at most once", async () => {
   let allDuplicates = 0;
   await fc.assert(
     fc.asyncProperty(
@@ -80,6 +80,15 @@ it("acknowledged appends are applied exactly once, failed ones never, and indete
         allDuplicates += model.duplicates;
         expect(model.violations).toEqual([]);
         expect(wrongOutcomes(outcomes, model.data)).toEqual([]);
+        // A mixed cluster may change between sessions and protocol v1, and a lost write is ordered only within one of them.
+        const isMixed = new Set(revisions).size > 1;
+        for (const value of Object.values(model.data)) {
+          const numbers = value
+            .match(/\d+/g)!
+            .map(Number)
+            .filter((n) => !isMixed || outcomes[n]!.result === "acknowledged");
+          expect(numbers).toEqual(numbers.toSorted((a, b) => a - b));
+        }
       },
     ),
     { numRuns: getSampleSize(150) },

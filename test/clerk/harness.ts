@@ -41,6 +41,7 @@ export async function openedHarness(
   await settled();
   fixture.nodes[0]!.only.reply("OK");
   await first;
+  await settled();
   for (const node of fixture.nodes) node.requests.length = 0;
   return fixture;
 }

@@ -24,11 +24,11 @@ describe("an attempt", () => {
 
   it("has a timeout that includes the bytes queued ahead of it", async () => {
     const { clerk, nodes, clock } = await openedHarness(2, settings);
-    const puts = [clerk.put("x", value), clerk.put("y", "1")];
+    const calls = [clerk.put("x", value), clerk.get("y")];
     await clock.advance(8_000);
     expect(nodes[1]!.requests).toHaveLength(0);
     for (const request of nodes[0]!.open) request.reply("OK");
-    await Promise.all(puts);
+    await Promise.all(calls);
     void clerk.put("z", "1").catch(() => {});
     await clock.advance(500);
     expect(nodes[1]!.open).toHaveLength(1);

@@ -136,6 +136,7 @@ describe("a Clerk with protocol v1 nodes", () => {
     await settled();
     nodes[0]!.only.reply("OK");
     await first;
+    await settled();
     // The node was replaced by one that uses protocol v2.
     nodes[0]!.protocolVersion = 2;
     nodes[0]!.speaks = 2;

@@ -20,20 +20,29 @@ import {
   type KvReply,
   type ReadRequest,
   type WatchRequest,
+  type WriteBatchReply,
+  type WriteBatchRequest,
   type WriteRequest,
 } from "../../proto/keyValue.js";
-import { readRequestCodec, writeRequestCodec, type Init } from "../../proto/keyValueCodecs.js";
+import {
+  readRequestCodec,
+  writeBatchRequestCodec,
+  writeRequestCodec,
+  type Init,
+} from "../../proto/keyValueCodecs.js";
 import { writes } from "../../proto/operations.js";
 import { type RpcError, RpcStatus } from "../../rpc/status.js";
 import type { VirtualEnvironment } from "./virtualClock.js";
 import { roundTrip } from "./encoding.js";
 
-type FakeMethod = "Write" | "Read" | "KeepAlive" | "PutAppend" | "Get" | "OpenSession" | "Status";
+type FakeMethod =
+  "Write" | "WriteBatch" | "Read" | "KeepAlive" | "PutAppend" | "Get" | "OpenSession" | "Status";
 
 type Put = PutAppendRequest & { readonly FirstUnfinished: number };
 
 interface FakeDetails {
   readonly write?: WriteRequest;
+  readonly writes?: readonly WriteRequest[];
   readonly reading?: ReadRequest;
   readonly leases?: readonly Uint8Array[];
   readonly put?: PutAppendRequest;
@@ -56,6 +65,8 @@ export class FakeRequest implements Attempt {
   readonly method: FakeMethod;
   /** Set for Write calls. */
   readonly write: WriteRequest | null;
+  /** The writes of a Write or WriteBatch call. */
+  readonly writes: readonly WriteRequest[];
   /** Set for Read calls. */
   readonly reading: ReadRequest | null;
   /** Lease IDs in a KeepAlive request. */
@@ -83,11 +94,12 @@ export class FakeRequest implements Attempt {
     this.#node = node;
     this.method = method;
     this.write = details.write ?? null;
+    this.writes = details.writes ?? (details.write ? [details.write] : []);
     this.reading = details.reading ?? null;
     this.leases = details.leases ?? [];
     this.put = details.put ? { ...details.put, FirstUnfinished: 0 } : toPutRequest(this.write);
     this.read = details.read ?? toGetRequest(this.reading);
-    const clientId = details.clientId ?? this.write?.clientId ?? this.put?.ClientId ?? noBytes;
+    const clientId = details.clientId ?? this.writes[0]?.clientId ?? this.put?.ClientId ?? noBytes;
     this.clientId = Buffer.from(clientId).toString("hex");
     this.#done = done;
     this.#cancelTimer = node.clock.setTimer(timeoutMs, () =>
@@ -106,7 +118,15 @@ export class FakeRequest implements Attempt {
   /** Replies with a `kvServerRpc` error string, regardless of the method. */
   reply(err: string, hint = 0, value?: string | Uint8Array): void {
     const bytes = typeof value === "string" ? Buffer.from(value) : value;
-    if (this.method !== "Get" && this.method !== "PutAppend") {
+    if (this.method === "WriteBatch" && err !== "ErrWrongLeader") {
+      const reply = {
+        outcome: outcomes[err] ?? unknownOutcome,
+        leader: 0,
+        revision: 1,
+        results: [],
+      };
+      this.replyKv({ leader: hint, replies: this.writes.map(() => reply) });
+    } else if (this.method !== "Get" && this.method !== "PutAppend") {
       const entry = { ...noEntry, key: Buffer.from(this.key), value: bytes ?? noBytes };
       const entries = err === "OK" && this.reading !== null ? [entry] : [];
       const results = [
@@ -120,7 +140,7 @@ export class FakeRequest implements Attempt {
   }
 
   /** Replies to a `KeyValue` method. */
-  replyKv(reply: Partial<KvReply & KeepAliveReply>): void {
+  replyKv(reply: Partial<KvReply & KeepAliveReply & WriteBatchReply>): void {
     this.#succeed({ outcome: Outcome.ok, leader: 0, revision: 1, results: [], ...reply });
   }
 
@@ -213,6 +233,15 @@ export class FakeNode implements ServerNode {
   write(request: Init<WriteRequest>, timeoutMs: number, done: AttemptDone<KvReply>): Attempt {
     const write: WriteRequest = roundTrip(writeRequestCodec, request);
     return this.#add(new FakeRequest(this, "Write", { write }, timeoutMs, done));
+  }
+
+  writeBatch(
+    request: Init<WriteBatchRequest>,
+    timeoutMs: number,
+    done: AttemptDone<WriteBatchReply>,
+  ): Attempt {
+    const batch: WriteBatchRequest = roundTrip(writeBatchRequestCodec, request);
+    return this.#add(new FakeRequest(this, "WriteBatch", batch, timeoutMs, done));
   }
 
   read(request: Init<ReadRequest>, timeoutMs: number, done: AttemptDone<KvReply>): Attempt {

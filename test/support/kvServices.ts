@@ -9,8 +9,13 @@ import {
   type mprpc,
 } from "../../proto/index.js";
 import { raftKVRpcProctoc as kv } from "./kvServerRpc.js";
-import { Outcome, type ReadRequest, type WriteRequest } from "../../proto/keyValue.js";
-import { readMethod, writeMethod } from "../../proto/keyValueCodecs.js";
+import {
+  Outcome,
+  type ReadRequest,
+  type WriteBatchRequest,
+  type WriteRequest,
+} from "../../proto/keyValue.js";
+import { readMethod, writeBatchMethod, writeMethod } from "../../proto/keyValueCodecs.js";
 import { withMethods, type RpcService } from "../../rpc/service.js";
 import { RpcProvider, type RpcProviderOptions } from "../../rpc/rpcProvider.js";
 import type { StoreModel } from "./storeModel.js";
@@ -31,13 +36,14 @@ function createServices(id: number, model: StoreModel, leadership: Leadership): 
     const wrongLeader = { Err: Buffer.from("ErrWrongLeader"), outcome: Outcome.wrongLeader };
     if (leader !== id) return { ...wrongLeader, LeaderHint: hint, leader: hint };
     if (method === "Write") return model.write(request as WriteRequest);
+    if (method === "WriteBatch") return model.writeBatch(request as WriteBatchRequest);
     if (method === "Read") return model.read(request as ReadRequest);
     if (method === "Get") return get(model, request as kv.GetArgs);
     if (method !== "OpenSession") throw new Error(`unexpected call to ${method}`);
     model.sessions.open((request as OpenSessionRequest).client_id);
     return {};
   };
-  const keyValue = withMethods(KeyValueDescriptor, [writeMethod, readMethod]);
+  const keyValue = withMethods(KeyValueDescriptor, [writeMethod, writeBatchMethod, readMethod]);
   return [kvServerRpcDescriptor, keyValue, MaintenanceDescriptor].map((descriptor) => ({
     descriptor,
     callMethod: ({ name }, _controller, request, done) => done(respond(name, request)),

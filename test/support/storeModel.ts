@@ -6,6 +6,7 @@ import {
 } from "../../kvserver/state/packedOutcome.js";
 import { canWrite, hasResults } from "../../kvserver/state/log/operationRules.js";
 import { KvStateMachine } from "../../kvserver/state/kvStateMachine.js";
+import { checkBatch } from "../../kvserver/requests/validation.js";
 import { noBytes } from "../../lib/bytes.js";
 import {
   endOfKeys,
@@ -15,6 +16,7 @@ import {
   type KvReply,
   type ReadRequest,
   type Result,
+  type WriteBatchRequest,
   type WriteRequest,
 } from "../../proto/keyValue.js";
 import { createOperation } from "../../proto/writeRequestCodec.js";
@@ -64,6 +66,7 @@ export class StoreModel {
     if (method === "KeepAlive")
       return request.replyKv.bind(request, { ttlMs: leases.map((id) => this.#renew(id)) });
     if (write !== null) return request.replyKv.bind(request, this.write(write));
+    if (method === "WriteBatch") return request.replyKv.bind(request, this.writeBatch(request));
     if (reading !== null) return request.replyKv.bind(request, this.read(reading));
     if (method === "OpenSession") this.sessions.open(Buffer.from(clientId, "hex"));
     if (put !== null) this.putAppend(put);
@@ -88,6 +91,12 @@ export class StoreModel {
         ? evaluate(this.#machine, request, before, outcome === Outcome.ok)
         : {};
     return { outcome, leader: 0, revision: unpackRevision(packed), results };
+  }
+
+  writeBatch({ writes }: WriteBatchRequest): { replies: KvReply[] } {
+    const invalid = checkBatch(writes, Infinity);
+    if (invalid !== null) this.violations.push(invalid);
+    return { replies: writes.map((it) => this.write(it)) };
   }
 
   /** Applies the write of a protocol v1 client, which has no session. */

@@ -11,11 +11,14 @@ import {
 import {
   keepAliveMethod,
   readMethod,
+  writeBatchMethod,
   writeMethod,
   writeResultEntry,
   writeResultValue,
   type KvReplyInit,
+  type ReceivedBatch,
   type ReceivedWrite,
+  type WriteBatchReplyInit,
 } from "../../../proto/keyValueCodecs.js";
 import { none } from "../../../proto/keyValueParts.js";
 import {
@@ -35,7 +38,7 @@ import { maxRequestBytesInFlight, type ServiceParts } from "../../requests/servi
 
 type ReplyCallback = (response: unknown) => void;
 
-/** Leaves space for the framing of the results. */
+/** Leaves space for the framing of the results, and for the earlier replies in a batch. */
 const maxResultBytes = rpcDefaults.maxReplyBytes - 512 * KiB;
 /** The Clerk reads large ranges page by page. */
 const maxPageBytes = 512 * KiB;
@@ -54,6 +57,7 @@ function createOptions(redirects: boolean): Record<"write" | "read" | "values", 
 export class KeyValueService implements RpcService {
   readonly descriptor = withMethods(KeyValueDescriptor, [
     writeMethod,
+    writeBatchMethod,
     readMethod,
     encodedWatchMethod,
     keepAliveMethod,
@@ -95,6 +99,8 @@ export class KeyValueService implements RpcService {
     switch (name) {
       case "Write":
         return this.#Write(request as ReceivedWrite, controller, done);
+      case "WriteBatch":
+        return this.#WriteBatch(request as ReceivedBatch, controller, done);
       case "Read":
         return this.#Read(request as ReadRequest, controller, done);
       case "KeepAlive":
@@ -135,6 +141,18 @@ export class KeyValueService implements RpcService {
         revision,
         results: results ?? none,
       } satisfies KvReplyInit);
+    });
+  }
+
+  #WriteBatch(request: ReceivedBatch, controller: MprpcController, done: ReplyCallback): void {
+    this.#store.batch(request, controller, this.#options.write, (reply) => {
+      if (reply instanceof RequestError) return this.#fail(reply, controller, done);
+      const replies = reply.map(({ outcome, revision, results }) => ({
+        outcome,
+        revision,
+        results: results ?? none,
+      }));
+      done({ leader: this.#leaderHint, replies } satisfies WriteBatchReplyInit);
     });
   }
 

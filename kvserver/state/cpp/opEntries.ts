@@ -7,6 +7,7 @@ import { noBytes } from "../../../lib/bytes.js";
 import { OperationKind, type Txn, type WriteRequest } from "../../../proto/keyValue.js";
 import { createOperation } from "../../../proto/writeRequestCodec.js";
 import { SessionAction } from "../log/entries.js";
+import { isPlainWrite } from "../log/operationRules.js";
 import { RequestError } from "../../../cluster/requestError.js";
 import { encodeBoostOp, type Op } from "./boostOp.js";
 import { ArchiveError } from "./boostArchive.js";
@@ -86,11 +87,4 @@ export function toTxn({ operation, key, value }: Op): Txn {
 /** A log time of 0 would mark the op as one from a C++ leader. */
 function toOpTime(logTimeMs: number): number {
   return Math.max(1, logTimeMs);
-}
-
-function isPlainWrite({ compares, operations, otherwise }: WriteRequest): boolean {
-  if (operations.length !== 1 || compares.length + otherwise.length > 0) return false;
-  const { kind, lease, ttlMs, keepValue, keepLease, previous, mustExist } = operations[0]!;
-  if (kind !== OperationKind.put && kind !== OperationKind.append) return false;
-  return !(lease.length > 0 || ttlMs > 0 || keepValue || keepLease || previous || mustExist);
 }

@@ -6,18 +6,25 @@
  *     Access   3   u48 expected revision | all users and roles, see AccessRecord
  *     Session  5   u8 action | u8 length | credential | client ID
  *     History  6   see historyEntry.ts
+ *     Batch    7   like Write, with the client's WriteBatchRequest
  *
  * Numbers are little-endian.
  */
 import { getU48, headBytes, putU48, withHead } from "../../../cluster/commandHead.js";
 import { getU32, noBytes, putU32 } from "../../../lib/bytes.js";
-import { writeRequestCodec, type ReceivedWrite } from "../../../proto/keyValueCodecs.js";
+import type { WriteRequest } from "../../../proto/keyValue.js";
+import {
+  writeBatchRequestCodec,
+  writeRequestCodec,
+  type ReceivedWrite,
+} from "../../../proto/keyValueCodecs.js";
 
 export const writeKind = 1;
 export const leaseKind = 2;
 export const accessKind = 3;
 export const sessionKind = 5;
 export const historyKind = 6;
+export const batchKind = 7;
 const credentialAt = headBytes + 9;
 const revisionBytes = 6;
 
@@ -33,16 +40,17 @@ export interface CostLimits {
 }
 
 /**
- * Encodes a Write whose head is filled in when it is proposed.
- * @param request an encoded WriteRequest, which is copied.
+ * Encodes a Write or a Batch, whose head is filled in when it is proposed.
+ * @param request an encoded WriteRequest or WriteBatchRequest, which is copied.
  * @param credential identifies the user; see `getCredential`.
  */
 export function encodeWrite(
   request: Uint8Array,
   credential: Uint8Array,
   { maxKeys, maxBytes }: CostLimits,
+  kind = writeKind,
 ): Uint8Array {
-  const command = withHead(writeKind, 0, 9 + credential.length + request.length);
+  const command = withHead(kind, 0, 9 + credential.length + request.length);
   putU32(command, headBytes, maxKeys);
   putU32(command, headBytes + 4, maxBytes);
   command[credentialAt - 1] = credential.length;
@@ -110,6 +118,18 @@ export function getRequestOffset(command: Uint8Array): number {
 /** Decodes a Write command without copying its byte fields. @throws RpcError if it is malformed. */
 export function decodeWrite(command: Uint8Array): ReceivedWrite {
   return writeRequestCodec.decodePart!(command, getRequestOffset(command), command.length);
+}
+
+/** Whether the command is a Write or a Batch. */
+export function hasWrites(command: Uint8Array): boolean {
+  return command[0] === writeKind || command[0] === batchKind;
+}
+
+/** Like `decodeWrite`, for a Write or a Batch. */
+export function decodeWrites(command: Uint8Array): readonly WriteRequest[] {
+  if (command[0] === writeKind) return [decodeWrite(command)];
+  return writeBatchRequestCodec.decodePart!(command, getRequestOffset(command), command.length)
+    .writes;
 }
 
 /** Decodes an Access command. The document is a zero-copy view. */

@@ -168,6 +168,14 @@ export function hasResults({ operations, otherwise }: Txn): boolean {
   return operations.some(hasResult) || otherwise.some(hasResult);
 }
 
+/** Whether the transaction is a single put or append, without options. */
+export function isPlainWrite({ compares, operations, otherwise }: Txn): boolean {
+  if (operations.length !== 1 || compares.length + otherwise.length > 0) return false;
+  const { kind, lease, ttlMs, keepValue, keepLease, previous, mustExist } = operations[0]!;
+  if (kind !== OperationKind.put && kind !== OperationKind.append) return false;
+  return !(lease.length > 0 || ttlMs > 0 || keepValue || keepLease || previous || mustExist);
+}
+
 /** Returns the operations of all branches, including nested ones. */
 export function listOperations(txn: Txn, into: KvOperation[] = []): KvOperation[] {
   for (const branch of [txn.operations, txn.otherwise])

@@ -122,7 +122,6 @@ describe("mayHaveHappened", () => {
 
   it.each([
     ["notLeader", false],
-    ["diskFull", false],
     ["overloaded", false],
     ["leaderChanged", true],
     ["timeout", true],
@@ -210,7 +209,7 @@ const codes: Record<RequestErrorReason, string> = {
   corrupt: "CORRUPT",
   unsupported: "NOT_SUPPORTED",
   overloaded: "TIMEOUT",
-  diskFull: "TIMEOUT",
+  diskFull: "STORE_FULL",
   timeout: "TIMEOUT",
   leaderChanged: "TIMEOUT",
   unavailable: "TIMEOUT",

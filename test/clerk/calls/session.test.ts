@@ -1,5 +1,4 @@
 import { describe, expect, it } from "vitest";
-import { Session } from "../../../clerk/session.js";
 import { v1ClientId } from "../../../clerk/cpp/v1Stub.js";
 import { RpcStatus } from "../../../rpc/status.js";
 import { replyAsLeader } from "../../support/fakeNode.js";
@@ -18,10 +17,10 @@ describe("opening a session", () => {
     expect(open.clientId).toHaveLength(32);
     open.reply("OK");
     await settled();
-    const requests = nodes[0]!.open;
-    expect(requests.map((request) => request.put?.RequestId)).toEqual([1, 2]);
-    expect(requests.map((request) => request.clientId)).toEqual([open.clientId, open.clientId]);
-    for (const request of requests) request.reply("OK");
+    const batch = nodes[0]!.only;
+    expect(batch.writes.map((write) => write.requestId)).toEqual([1, 2]);
+    expect(batch.clientId).toBe(open.clientId);
+    batch.reply("OK");
     await Promise.all(puts);
   });
 
@@ -81,7 +80,7 @@ describe("opening a session", () => {
     await settled();
     for (const request of nodes[1]!.open) replyAsLeader(request);
     await Promise.all(puts);
-    expect(nodes[1]!.requests).toHaveLength(4);
+    expect(nodes[1]!.requests).toHaveLength(3);
   });
 
   it("sends no session write to a node whose protocol version is unknown", async () => {
@@ -186,16 +185,24 @@ describe("session expiry", () => {
     await put;
   });
 
-  it("opens one new session for many in-flight writes, and retries each once", async () => {
+  it("is not preempted after a write was lost, which could overtake those of a new session", async () => {
+    const { clerk, nodes, clock } = await openedHarness(1);
+    const lost = getFailure(clerk.put("a", "1", { timeoutMs: 100 }));
+    const { clientId } = nodes[0]!.only;
+    await clock.advance(3_600_000);
+    expect(await lost).toMatchObject({ mayHaveHappened: true });
+    void clerk.put("a", "2").catch(() => {});
+    expect(nodes[0]!.only).toMatchObject({ method: "Write", clientId });
+  });
+
+  it("opens one new session for many pending writes, and retries each once", async () => {
     const { clerk, nodes } = await openedHarness(1);
     const puts = Array.from({ length: 5 }, (_, n) => clerk.put("a", String(n)));
     for (const request of nodes[0]!.open) request.reply("ErrSessionExpired");
     await settled();
     nodes[0]!.only.reply("OK");
     await settled();
-    const ids = nodes[0]!.open.map((request) => request.put!.RequestId);
-    expect(new Set(ids)).toEqual(new Set([1, 2, 3, 4, 5]));
-    expect(ids).toHaveLength(5);
+    expect(nodes[0]!.only.writes.map((write) => write.requestId)).toEqual([1, 2, 3, 4, 5]);
     for (const request of nodes[0]!.open) request.reply("OK");
     await Promise.all(puts);
   });
@@ -212,21 +219,17 @@ describe("session expiry", () => {
 });
 
 describe("FirstUnfinished", () => {
-  it("is the lowest unfinished id when the write is sent", async () => {
+  it("is the first id of the batch", async () => {
     const { clerk, nodes } = await openedHarness(1);
     const puts = [clerk.put("a", "1"), clerk.put("b", "2"), clerk.put("c", "3")];
-    const [two, three, four] = nodes[0]!.open;
-    expect([two, three, four].map((request) => request!.put!.RequestId)).toEqual([2, 3, 4]);
-    expect(two!.put!.FirstUnfinished).toBe(2);
-    three!.reply("OK");
+    expect(nodes[0]!.only.writes).toMatchObject([{ requestId: 2, firstUnfinished: 2 }]);
+    nodes[0]!.only.reply("OK");
     await settled();
-    void clerk.put("d", "4").catch(() => {});
-    expect(nodes[0]!.open.at(-1)!.put).toMatchObject({ RequestId: 5, FirstUnfinished: 2 });
-    two!.reply("OK");
-    await settled();
-    void clerk.put("e", "5").catch(() => {});
-    expect(nodes[0]!.open.at(-1)!.put).toMatchObject({ RequestId: 6, FirstUnfinished: 4 });
-    four!.reply("OK");
+    expect(nodes[0]!.only.writes).toMatchObject([
+      { requestId: 3, firstUnfinished: 3 },
+      { requestId: 4, firstUnfinished: 3 },
+    ]);
+    nodes[0]!.only.reply("OK");
     await Promise.all(puts);
   });
 
@@ -241,74 +244,9 @@ describe("FirstUnfinished", () => {
       FirstUnfinished: 3,
     });
   });
-
-  it("is refreshed on a retry", async () => {
-    const { clerk, nodes } = await openedHarness(2);
-    const puts = [clerk.put("a", "1"), clerk.put("b", "2")];
-    const [two, three] = nodes[0]!.open;
-    two!.reply("OK");
-    await settled();
-    three!.fail(RpcStatus.UNAVAILABLE);
-    await settled();
-    expect(nodes[1]!.only.put).toMatchObject({ RequestId: 3, FirstUnfinished: 3 });
-    nodes[1]!.only.reply("OK");
-    await Promise.all(puts);
-  });
-
-  it("never lags by more than the window: further writes wait, reads do not", async () => {
-    const { clerk, nodes, clock } = await openedHarness(1, { maxCallsInFlight: 20_000 });
-    const stuck = clerk.put("stuck", "1");
-    const stuckRequest = nodes[0]!.only;
-    nodes[0]!.onRequest = replyAsLeader;
-    const others = Array.from({ length: 9_000 }, () => clerk.put("a", "1"));
-    await clock.advance(1);
-    const ids = nodes[0]!.requests.map((request) => request.put!.RequestId);
-    expect(Math.max(...ids)).toBe(2 + 8191);
-    const read = clerk.get("a");
-    await clock.advance(1);
-    expect(await read).toBeUndefined();
-    stuckRequest.reply("OK");
-    await clock.advance(1);
-    await Promise.all([stuck, ...others]);
-  });
 });
 
 describe("Session", () => {
-  const clientId = new Uint8Array(16);
-
-  it("allocates ids from 1 until the window is full", () => {
-    const session = Session.opened(clientId, 4);
-    expect([1, 2, 3, 4].map(() => session.begin())).toEqual([1, 2, 3, 4]);
-    expect(session.hasCapacity).toBe(false);
-    session.finish(2);
-    expect(session.hasCapacity).toBe(false);
-    session.finish(1);
-    expect(session.firstUnfinished).toBe(3);
-    expect([session.begin(), session.begin()]).toEqual([5, 6]);
-    expect(session.hasCapacity).toBe(false);
-  });
-
-  it("tracks firstUnfinished for any completion order", () => {
-    const session = Session.opened(clientId, 8);
-    const open: number[] = [];
-    const wrong: number[] = [];
-    for (let step = 0; step < 5_000; step++) {
-      if (session.hasCapacity && (step * 7) % 3 !== 0) open.push(session.begin());
-      else if (open.length > 0) session.finish(open.splice((step * 13) % open.length, 1)[0]!);
-      if (open.length > 0 && session.firstUnfinished !== Math.min(...open)) wrong.push(step);
-    }
-    expect(wrong).toEqual([]);
-  });
-
-  it("for protocol v1 has no firstUnfinished, and allows one write at a time", () => {
-    const session = Session.ofV1();
-    expect(session.begin()).toBe(1);
-    expect(session.firstUnfinished).toBe(0);
-    expect(session.hasCapacity).toBe(false);
-    session.finish(1);
-    expect(session.begin()).toBe(2);
-  });
-
   it("for protocol v1 has a random decimal client id", () => {
     const ids = Array.from({ length: 100 }, () => Buffer.from(v1ClientId()).toString());
     for (const id of ids) expect(id).toMatch(/^[1-9][0-9]{38}$/);

@@ -120,7 +120,7 @@ describe("KvStateMachine", () => {
 
   test("a command from a newer version stops the node, because its peers apply it", () => {
     const machine = new KvStateMachine();
-    const unknownKind = Uint8Array.of(7, 0, 0, 0, 0, 0, 0);
+    const unknownKind = Uint8Array.of(31, 0, 0, 0, 0, 0, 0);
     const unknownField = encodeWrite(Uint8Array.of(0x78, 1), bytes(""), noLimits);
     for (const newer of [unknownKind, unknownField])
       expect(() => machine.apply(newer, 7)).toThrow(/entry 7: .* newer version/);

@@ -18,7 +18,7 @@ const put = (operation: Init<KvOperation>): Init<WriteRequest> => ({ operations:
 test("a replica stops on an unknown entry, because its peers have applied it", () => {
   const machine = machineOfVersion2();
   const before = stateDigest(machine);
-  const newKind = Uint8Array.of(7, 0, 0, 0, 0, 0, 0);
+  const newKind = Uint8Array.of(31, 0, 0, 0, 0, 0, 0);
   // An unknown WriteRequest field (15), as a later version might add.
   const newField = Uint8Array.from([...createWrite(put({ key: bytes("a") })), 0x78, 1]);
   const session = { credential: bytes(""), clientId: bytes("c") };

@@ -51,20 +51,20 @@ function names(sessions: Sessions): string[] {
 }
 
 describe("an explicit session", () => {
-  test("executes each id once, in any order, and records its outcome", () => {
+  test("executes each id once, with gaps, and records its outcome", () => {
     const sessions = opened(a);
-    for (const id of [1, 3, 2, 6, 4])
+    for (const id of [1, 2, 3, 4, 6])
       expect(request(sessions, a, id, 1, falseAt(10 * id))).toBeNull();
     for (const id of [6, 1, 2, 3, 4]) expect(request(sessions, a, id, 1)).toBe(falseAt(10 * id));
-    expect(request(sessions, a, 5, 1)).toBeNull();
-    expect(request(sessions, a, 5, 1)).toBe(ok);
+    expect(request(sessions, a, 7, 1)).toBeNull();
+    expect(request(sessions, a, 7, 1)).toBe(ok);
   });
 
-  test("executes a delayed request 5 after request 6", () => {
+  test("rejects a delayed request 5 after request 6", () => {
     const sessions = opened(a);
     expect(request(sessions, a, 6, 5)).toBeNull();
-    expect(request(sessions, a, 5, 5)).toBeNull();
-    expect(request(sessions, a, 5, 5)).toBe(ok);
+    expect(request(sessions, a, 5, 5)).toBe(expired);
+    expect(request(sessions, a, 6, 5)).toBe(ok);
   });
 
   test("treats ids below firstUnfinished as finished", () => {
@@ -90,8 +90,8 @@ describe("an explicit session", () => {
     const sessions = opened(a);
     request(sessions, a, 2, 1, packOutcome(Outcome.valueTooLarge, 5));
     expect(sessions.lookup(a, 2, 1)).toBe(packOutcome(Outcome.valueTooLarge, 5));
-    expect(sessions.lookup(a, 1, 1)).toBeNull();
-    expect(request(sessions, a, 1, 1)).toBeNull();
+    expect(sessions.lookup(a, 3, 1)).toBeNull();
+    expect(request(sessions, a, 3, 1)).toBeNull();
   });
 
   test("must be opened first, and is kept when it is opened again", () => {
@@ -206,7 +206,7 @@ describe("session limits", () => {
   });
 
   test("exceeding the outcome limit evicts the longest-idle sessions", () => {
-    const sessions = new Sessions({ ...limits, maxSessionOutcomes: 8 });
+    const sessions = new Sessions({ ...limits, maxSessionOutcomes: 10 });
     for (const id of [a, b, c]) sessions.open(id);
     request(sessions, a, 5, 1);
     request(sessions, b, 5, 1);

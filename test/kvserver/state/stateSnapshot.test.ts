@@ -24,9 +24,9 @@ function sample(): KvStateMachine {
   const machine = new KvStateMachine();
   const opened = { clientId: bytes("opened"), firstUnfinished: 1, logTimeMs: 1000 };
   apply(machine, { ...opened, operation: "OpenSession" });
-  for (const size of [0, 1, 300, 16_384, 20_000, 70_000, 300_000]) {
+  for (const [at, size] of [0, 1, 300, 16_384, 20_000, 70_000, 300_000].entries()) {
     const value = new Uint8Array(size).fill(size);
-    apply(machine, { ...opened, key: bytes(`size${size}`), value, requestId: 1 + (size % 97) });
+    apply(machine, { ...opened, key: bytes(`size${size}`), value, requestId: 1 + at * at });
   }
   for (let i = 0; i < 500; i++) {
     apply(machine, { clientId: bytes(`c${i % 50}`), key: bytes(`key${i}`), requestId: i - 5 });

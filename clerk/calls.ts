@@ -1,0 +1,236 @@
+import { listenToAbort, stopListeningToAbort } from "../lib/abortListeners.js";
+import { maxTimerMs, type ClerkEnvironment, type Timer } from "../lib/environment.js";
+import { formatValue } from "../lib/errors.js";
+import { type Link, LinkedList } from "../lib/linkedList.js";
+import type { KvReply, Range, ReadRequest, Txn } from "../proto/keyValue.js";
+import type { Init } from "../proto/keyValueCodecs.js";
+import { none } from "../proto/keyValueParts.js";
+import { Call, CallQueue, Failure, timedOut, type CallOptions, type Request } from "./call.js";
+import { invalidArgument } from "./clerkError.js";
+import { ClusterView, type ViewConfig } from "./clusterView.js";
+import { GetBatcher, isPlainGet } from "./getBatcher.js";
+import type { ClerkOptions } from "./options.js";
+import { unwrap } from "./outcome.js";
+import { RetryLoop, type AttemptOptions } from "./retry.js";
+import type { NodeReply } from "./serverNode.js";
+import { WriteQueue, Write } from "./writeQueue.js";
+import { systemClock, type Clock } from "./clock.js";
+
+/** The conditions and operations of a Write request. */
+export type Steps = Init<Txn>;
+
+export interface RunOptions extends CallOptions, AttemptOptions {}
+
+const closed = new Failure("CLOSED");
+
+/** The deadline timer waits 1 ms for this many pending calls, which bounds the cost of scanning them. */
+const callsPerMs = 5_000;
+
+/**
+ * Runs every call of a Clerk:
+ *
+ *     write ─► WriteQueue: one batch at a time ──────────┐
+ *     get   ─► wait for a slot ─► GetBatcher ────────────┼─► RetryLoop ─► a reply, or a Failure
+ *     other ─► wait for a slot, unless it is urgent ─────┘
+ *
+ * A deadline, a signal or `close` ends whichever wait the call is in. Errors are thrown only from `#run`, so that V8 gives
+ * them the stack of the caller that awaits it.
+ */
+export class Calls {
+  readonly view: ClusterView;
+  readonly writes: WriteQueue;
+  readonly options: ClerkOptions;
+  readonly environment: ClerkEnvironment;
+  readonly clock: Clock;
+  /** Maximum total size of the keys and values in one call. */
+  readonly maxBytes: number;
+  /** Aborted when `Clerk.close` is called. Calls still work until the leases are revoked. */
+  readonly closeRequested = new AbortController();
+  readonly #closing = new AbortController();
+  readonly #pending = new LinkedList<Call>();
+  readonly #queue = new CallQueue();
+  readonly #loop: RetryLoop;
+  readonly #gets: GetBatcher;
+  #inFlight = 0;
+  #isClosed = false;
+  #deadlineTimer: Timer | undefined;
+  #nextDeadline = Infinity;
+
+  constructor(config: ViewConfig, maxBytes: number, clock = systemClock) {
+    this.clock = clock;
+    this.options = config.options;
+    this.environment = config.environment;
+    this.maxBytes = maxBytes;
+    this.view = new ClusterView(config, () => this.retryNow());
+    this.#loop = new RetryLoop(this.view, config);
+    this.#gets = new GetBatcher(this.#loop);
+    this.writes = new WriteQueue(this.#loop, this.view, config);
+  }
+
+  /** Aborted when the Clerk is closed. */
+  get closing(): AbortSignal {
+    return this.#closing.signal;
+  }
+
+  /** Ends the backoff of the calls that have failed everywhere. */
+  retryNow(): void {
+    this.#loop.retryNow();
+  }
+
+  read(name: string, read: Init<ReadRequest>, options?: CallOptions): Promise<KvReply> {
+    const { reads = none, anyNode } = read;
+    const request: Request<KvReply> = {
+      name,
+      key: reads[0]?.key,
+      bytes: countBytes(reads),
+      isWrite: false,
+      send: (node, timeoutMs, done) => node.read(read, timeoutMs, done),
+    };
+    // A C++ node reads only one key per request.
+    if (!isPlainGet(read) || !this.view.isNative)
+      return this.run(request, anyNode ? { ...options, at: this.view.nearest } : options);
+    return this.#run(request, options, (call) => this.#inSlot(call, () => this.#gets.run(call)));
+  }
+
+  /** Executes a transaction at most once, and after those of all earlier calls. */
+  write(name: string, steps: Steps, options?: Omit<RunOptions, "at">): Promise<KvReply> {
+    const { compares = none, operations = none, otherwise = none } = steps;
+    const bytes = countBytes(compares) + countBytes(operations) + countBytes(otherwise);
+    const write = new Write(name, steps, bytes, options?.onAttempt);
+    return this.#run<KvReply>(write, options, (call) => this.writes.run(call, write));
+  }
+
+  /** Executes a request that is safe to retry. */
+  run<Reply extends NodeReply>(request: Request<Reply>, options?: RunOptions): Promise<Reply> {
+    return this.#run(request, options, (call) => {
+      const send = () => this.#loop.run(call, options);
+      return request.isUrgent ? send() : this.#inSlot(call, send);
+    });
+  }
+
+  /** Returns options that give several calls one deadline: `timeoutMs` always yields the remaining time. */
+  withSharedDeadline<Options extends CallOptions>(
+    options: Options | undefined,
+    defaultMs = this.options.timeoutMs,
+  ): Options & { readonly timeoutMs: number } {
+    const { environment } = this;
+    const deadline = environment.now() + checkTimeout(options?.timeoutMs ?? defaultMs);
+    return {
+      ...options!,
+      get timeoutMs() {
+        return deadline - environment.now();
+      },
+    };
+  }
+
+  /** Lets an unused Clerk be garbage collected without `close`. See `ClusterView.suspend`. */
+  suspend(): void {
+    this.view.suspend();
+    if (this.#pending.size > 0) return;
+    this.#deadlineTimer?.();
+    this.#nextDeadline = Infinity;
+  }
+
+  /** Fails all pending and later calls. */
+  close(): void {
+    if (this.#isClosed) return;
+    this.#isClosed = true;
+    this.#closing.abort();
+    for (const call of this.#pending.toArray()) call.stop(closed);
+    this.#deadlineTimer?.();
+    this.view.close();
+  }
+
+  /** Gives a request its deadline and its signal, for as long as `execute` takes. */
+  async #run<Reply extends NodeReply>(
+    request: Request<Reply>,
+    options: CallOptions | undefined,
+    execute: (call: Call<Reply>) => Promise<Reply | Failure> | Failure,
+  ): Promise<Reply> {
+    const timeoutMs = checkTimeout(options?.timeoutMs ?? this.options.timeoutMs);
+    const signal = options?.signal;
+    const call = new Call(request, this.environment.now() + timeoutMs);
+    const rejection = this.#findRejection(request, timeoutMs, signal);
+    if (rejection !== undefined) return unwrap<Reply>(rejection, call, this.view);
+    const listener = signal && {
+      onAbort: () => call.stop(new Failure("CANCELLED", signal.reason)),
+    };
+    if (signal) listenToAbort(signal, listener!);
+    const link = this.#watchDeadline(call);
+    try {
+      const result = await execute(call);
+      // A call that has stopped does not wait for the end of its batch.
+      call.leaveBatch();
+      return unwrap(result, call, this.view);
+    } finally {
+      if (signal) stopListeningToAbort(signal, listener!);
+      this.#pending.remove(link);
+      // An idle Clerk does not keep the process alive.
+      if (this.#pending.size === 0) this.#deadlineTimer?.setRef?.(false);
+    }
+  }
+
+  /** Returns why a call fails before it has started, if it does. */
+  #findRejection(
+    { bytes }: Request,
+    timeoutMs: number,
+    signal: AbortSignal | undefined,
+  ): Failure | undefined {
+    if (this.#isClosed) return closed;
+    if (bytes > this.maxBytes)
+      return new Failure(
+        "TOO_LARGE",
+        `keys and values too large: ${bytes} bytes (limit ${this.maxBytes})`,
+      );
+    if (timeoutMs <= 0) return timedOut;
+    return signal?.aborted ? new Failure("CANCELLED", signal.reason) : undefined;
+  }
+
+  /** Calls `send` once fewer than `maxCallsInFlight` calls are in flight. */
+  async #inSlot<Reply>(call: Call, send: () => Promise<Reply | Failure>): Promise<Reply | Failure> {
+    if (this.#inFlight < this.options.maxCallsInFlight) this.#inFlight++;
+    else if (this.#queue.size >= this.options.maxQueuedCalls) return new Failure("OVERLOADED");
+    else if (!(await this.#queue.wait(call))) return call.stopped!;
+    try {
+      return call.stopped ?? (await send());
+    } finally {
+      if (this.#queue.size > 0) this.#queue.serve();
+      else this.#inFlight--;
+    }
+  }
+
+  /** Most calls settle long before their deadline, so they share one timer, and are scanned only when it fires. */
+  #watchDeadline(call: Call): Link<Call> {
+    if (this.#pending.size === 0) this.#deadlineTimer?.setRef?.(true);
+    this.#checkDeadlinesAt(call.deadline);
+    return this.#pending.add(call);
+  }
+
+  #checkDeadlinesAt(time: number): void {
+    if (time >= this.#nextDeadline) return;
+    this.#nextDeadline = time;
+    this.#deadlineTimer?.();
+    const ms = Math.max(1, time - this.environment.now(), this.#pending.size / callsPerMs);
+    this.#deadlineTimer = this.environment.setTimer(Math.min(Math.ceil(ms), maxTimerMs), () => {
+      const now = this.environment.now();
+      let next = (this.#nextDeadline = Infinity);
+      for (const call of this.#pending.toArray()) {
+        call.checkDeadline(now);
+        if (!call.stopped) next = Math.min(next, call.deadline);
+      }
+      this.#checkDeadlinesAt(next);
+    });
+  }
+}
+
+function countBytes(steps: readonly Init<Range & { value: Uint8Array }>[]): number {
+  let bytes = 0;
+  for (const { key, end, value } of steps)
+    bytes += (key?.length ?? 0) + (end?.length ?? 0) + (value?.length ?? 0);
+  return bytes;
+}
+
+export function checkTimeout(timeoutMs: number): number {
+  if (typeof timeoutMs === "number" && !Number.isNaN(timeoutMs)) return timeoutMs;
+  throw invalidArgument(`invalid timeoutMs: ${formatValue(timeoutMs)}`);
+}

@@ -1,0 +1,326 @@
+import type { AsyncResource } from "node:async_hooks";
+import { captureContext, inBackground } from "../lib/background.js";
+import { KiB } from "../lib/bytes.js";
+import { LinkedList } from "../lib/linkedList.js";
+import {
+  Outcome,
+  type KvReply,
+  type Txn,
+  type WriteBatchReply,
+  type WriteRequest,
+} from "../proto/keyValue.js";
+import { writeMethod, type Init } from "../proto/keyValueCodecs.js";
+import { none } from "../proto/keyValueParts.js";
+import { replicated } from "../proto/limits.js";
+import { traceCallers } from "../rpc/tracing.js";
+import { Call, Failure, type Request } from "./call.js";
+import type { ClerkErrorCode } from "./clerkError.js";
+import type { ClusterView } from "./clusterView.js";
+import { v1ClientId } from "./cpp/v1Stub.js";
+import { isKnownOutcome } from "./outcome.js";
+import type { AttemptOptions, RetryConfig, RetryLoop } from "./retry.js";
+import type { Attempt, AttemptDone, NodeCalls } from "./serverNode.js";
+
+const sessionIdBytes = 16;
+/** An idle session is replaced shortly before the server expires it: see `replicated.maxSessionIdleMs`. */
+const maxSessionIdleMs = 59 * 60_000;
+/** The size of the keys and values in a batch. A larger write is sent alone. */
+const maxBatchBytes = 512 * KiB;
+/** These failures can't be the fault of one write in a batch. */
+const commonFailures: ReadonlySet<ClerkErrorCode> = new Set(["UNAUTHENTICATED", "WRONG_CLUSTER"]);
+
+/** The nodes apply a write only if its ID is the highest of its session so far. See kvserver/state/sessions.ts. */
+class Session {
+  readonly clientId: Uint8Array;
+  /** True for the implicit session of a cluster with C++ nodes, which takes one write at a time. */
+  readonly isV1: boolean;
+  lastId = 0;
+  /** Whether a write has failed that may still be on its way. Only this session can keep it from overtaking later ones. */
+  hasLostWrite = false;
+
+  constructor(clientId: Uint8Array, isV1: boolean) {
+    this.clientId = clientId;
+    this.isV1 = isV1;
+  }
+}
+
+/** The request of one write call. */
+export class Write implements Request<KvReply> {
+  readonly name: string;
+  readonly key: Uint8Array | undefined;
+  readonly bytes: number;
+  /** Number of comparisons and operations. */
+  readonly items: number;
+  readonly isWrite = true;
+  readonly onAttempt: AttemptOptions["onAttempt"];
+  /** Assigned for the first attempt. They change only if the session has expired without applying the write. */
+  session: Session | undefined;
+  id = 0;
+  readonly #steps: Init<Txn>;
+
+  constructor(name: string, steps: Init<Txn>, bytes: number, onAttempt: Write["onAttempt"]) {
+    const { compares = none, operations = none, otherwise = none } = steps;
+    this.name = name;
+    this.key = operations[0]?.key ?? operations[1]?.key ?? compares[0]?.key;
+    this.bytes = bytes;
+    this.items = compares.length + operations.length + otherwise.length;
+    this.onAttempt = onAttempt;
+    this.#steps = steps;
+  }
+
+  send(node: NodeCalls, timeoutMs: number, done: AttemptDone<KvReply>): Attempt {
+    return node.write(this.toMessage(this.session!.isV1 ? 0 : this.id), timeoutMs, done);
+  }
+
+  toMessage(firstUnfinished: number): Init<WriteRequest> {
+    const { compares, operations, otherwise } = this.#steps;
+    const { clientId } = this.session!;
+    return { clientId, requestId: this.id, firstUnfinished, compares, operations, otherwise };
+  }
+}
+
+interface QueuedWrite {
+  readonly write: Write;
+  readonly call: Call;
+  readonly context: AsyncResource;
+  /** Ends the call, and removes it from the queue. */
+  readonly settle: (result: KvReply | Failure) => void;
+}
+
+/**
+ * Executes the writes of a Clerk in the order of their calls. As in TigerBeetle's clients, one request is in flight, and
+ * the writes that arrive meanwhile form the next one.
+ *
+ * A write stays in the queue until its call ends, and every batch is a prefix of the queue. So no write is sent ahead of an
+ * earlier one that is still wanted. If the earlier one has timed out or was canceled, an attempt of it may still arrive,
+ * and the nodes ignore that once they have applied a higher ID.
+ */
+export class WriteQueue {
+  readonly #loop: RetryLoop;
+  readonly #view: ClusterView;
+  readonly #config: RetryConfig;
+  /** No batch reaches past a barrier: see `holdUntil`. */
+  readonly #queue = new LinkedList<QueuedWrite | "barrier">();
+  #writeCount = 0;
+  #isDraining = false;
+  /** The batch or the OpenSession in flight, whose failures explain those of the writes that wait for it. */
+  #current: Call | undefined;
+  /** Opened on the first write, and again after it has expired. */
+  #session: Session | undefined;
+  #v1Session: Session | undefined;
+  /** Number of sessions in a row that have expired without serving a write. */
+  #expiries = 0;
+  #idleSince = 0;
+
+  constructor(loop: RetryLoop, view: ClusterView, config: RetryConfig) {
+    this.#loop = loop;
+    this.#view = view;
+    this.#config = config;
+  }
+
+  /** @param write the request of `call`. */
+  run(call: Call, write: Write): Promise<KvReply | Failure> | Failure {
+    const { maxCallsInFlight, maxQueuedCalls } = this.#config.options;
+    if (this.#writeCount >= maxCallsInFlight + maxQueuedCalls) return new Failure("OVERLOADED");
+    return new Promise((resolve) => {
+      const settle = (result: KvReply | Failure): void => {
+        call.wake = undefined;
+        this.#queue.remove(link);
+        this.#writeCount--;
+        resolve(result);
+      };
+      call.wake = () => {
+        call.failures ??= this.#current?.failures;
+        settle(call.stopped!);
+        if (this.#writeCount === 0) this.#current?.stop(call.stopped!);
+      };
+      const link = this.#queue.add({ write, call, context: captureContext(), settle });
+      this.#writeCount++;
+      this.#startDraining();
+    });
+  }
+
+  /** Makes later writes wait until `read` has settled. */
+  holdUntil(read: Promise<unknown>): void {
+    const link = this.#queue.add("barrier");
+    const release = (): void => {
+      this.#queue.remove(link);
+      this.#startDraining();
+    };
+    read.then(release, release);
+  }
+
+  /** Makes later writes use a new session, unless `session` has already been replaced. */
+  discardSession(session = this.#session): void {
+    if (session === this.#v1Session) this.#v1Session = undefined;
+    if (session === this.#session) this.#session = undefined;
+  }
+
+  /** The oldest write, unless it is behind a barrier. */
+  get #first(): QueuedWrite | undefined {
+    const first = this.#queue.first?.item;
+    return first === "barrier" ? undefined : first;
+  }
+
+  /** The session for writes that have none yet. */
+  get #newestSession(): Session | undefined {
+    const isV1 = this.#view.endpoints.some(
+      ({ stub }) => stub.protocolVersion === 1 || stub.rejectsSessions,
+    );
+    return isV1 ? (this.#v1Session ??= new Session(v1ClientId(), true)) : this.#session;
+  }
+
+  #startDraining(): void {
+    if (this.#isDraining || this.#first === undefined) return;
+    // In an expired session, a write whose first attempt is lost would fail with an unknown outcome.
+    const idleMs = this.#config.environment.now() - this.#idleSince;
+    if (idleMs >= maxSessionIdleMs && this.#session?.hasLostWrite === false) this.discardSession();
+    inBackground(() => void this.#drain());
+  }
+
+  async #drain(): Promise<void> {
+    const { options, environment } = this.#config;
+    const maxWrites = Math.min(options.maxCallsInFlight, replicated.maxRequestItems);
+    this.#isDraining = true;
+    for (let limit = maxWrites; this.#first !== undefined;) {
+      const session = this.#first.write.session ?? this.#newestSession;
+      if (session === undefined) {
+        await this.#openSession();
+        continue;
+      }
+      const batch = this.#takeBatch(session, session.isV1 ? 1 : limit);
+      const result = await this.#send(batch);
+      const isComplete = this.#finish(batch, result, session);
+      // Halving isolates the write for which a batch was rejected or cut short.
+      limit = isComplete ? Math.min(2 * limit, maxWrites) : Math.ceil(batch.length / 2);
+      // Let the callers continue first, so that their next writes join the next batch.
+      await new Promise((resolve) => process.nextTick(resolve));
+    }
+    this.#isDraining = false;
+    this.#current = undefined;
+    this.#idleSince = environment.now();
+  }
+
+  /** Returns the oldest writes that fit in one batch, and numbers those that are new. */
+  #takeBatch(session: Session, limit: number): QueuedWrite[] {
+    const newest = this.#newestSession;
+    const batch: QueuedWrite[] = [];
+    let [bytes, items] = [0, 0];
+    for (let link = this.#queue.first; link !== null && batch.length < limit; link = link.next) {
+      if (link.item === "barrier") break;
+      const { write } = link.item;
+      if ((write.session ?? newest) !== session) break;
+      bytes += write.bytes;
+      items += write.items;
+      if (batch.length > 0 && (bytes > maxBatchBytes || items > replicated.maxTxnItems)) break;
+      if (write.session === undefined) write.id = ++session.lastId;
+      write.session = session;
+      batch.push(link.item);
+    }
+    return batch;
+  }
+
+  /** Resolves to the replies by position in `batch`. A write that was omitted or not reached has none. */
+  async #send(batch: readonly QueuedWrite[]): Promise<readonly (KvReply | undefined)[] | Failure> {
+    // Each attempt omits the writes that have stopped by then.
+    let sent = batch;
+    const onAttempt: AttemptOptions["onAttempt"] = (endpoint, now, isRetry) => {
+      sent = sent.filter(({ call }) => !call.stopped);
+      for (const { write, call } of sent)
+        write.onAttempt?.(endpoint, now, isRetry || call.isAmbiguous);
+    };
+    const request: Request<KvReply | WriteBatchReply> = {
+      name: "batch",
+      bytes: batch.reduce((sum, { write }) => sum + write.bytes, 0),
+      isWrite: true,
+      send(node, timeoutMs, done) {
+        const { write: first, context } = sent[0]!;
+        // The request of a lone write belongs to its caller's trace.
+        if (batch.length === 1)
+          return context.runInAsyncScope(() => first.send(node, timeoutMs, done));
+        return node.writeBatch(
+          { writes: sent.map(({ write }) => write.toMessage(first.id)) },
+          timeoutMs,
+          done,
+        );
+      },
+    };
+    const call = (this.#current = Call.batch(
+      request,
+      batch.map((it) => it.call),
+    ));
+    const running = this.#loop.run(call, { onAttempt });
+    if (batch.length > 1) traceCallers(writeMethod, batch, running);
+    const result = await running;
+    if (result instanceof Failure) return result;
+    const replies = "replies" in result ? result.replies : [result];
+    // The writes are sent again, and in the end alone, where the retry loop reports such an outcome.
+    if (!replies.every(({ outcome }) => isKnownOutcome(outcome))) return none;
+    let next = 0;
+    return batch.map((it) => (it === sent[next] ? replies[next++] : undefined));
+  }
+
+  /** Settles the writes whose outcome is final. Returns false if the batch has failed, or was cut short. */
+  #finish(
+    batch: readonly QueuedWrite[],
+    result: readonly (KvReply | undefined)[] | Failure,
+    session: Session,
+  ): boolean {
+    const hasFailed = result instanceof Failure;
+    let isComplete = !hasFailed;
+    for (const [at, queued] of batch.entries()) {
+      const { call, settle } = queued;
+      const reply = hasFailed ? undefined : result[at];
+      call.leaveBatch(reply !== undefined && !call.stopped);
+      if (reply === undefined && call.isAmbiguous) session.hasLostWrite = true;
+      if (call.stopped) continue;
+      if (reply !== undefined) this.#onReply(queued, reply);
+      else if (hasFailed && (batch.length === 1 || commonFailures.has(result.code))) settle(result);
+      else isComplete = false;
+    }
+    return isComplete;
+  }
+
+  #onReply({ write, call, settle }: QueuedWrite, reply: KvReply): void {
+    if (reply.outcome === Outcome.sessionExpired) {
+      if (write.session === this.#session) this.#expiries++;
+      this.discardSession(write.session);
+      // The nodes no longer know which writes they applied, so a new session could apply this one twice.
+      if (call.isAmbiguous) settle(new Failure("SESSION_EXPIRED"));
+      else write.session = undefined;
+      return;
+    }
+    this.#expiries = 0;
+    settle(reply);
+  }
+
+  async #openSession(): Promise<void> {
+    let clientId!: Uint8Array;
+    const request: Request = {
+      name: "OpenSession",
+      bytes: sessionIdBytes,
+      isWrite: true,
+      send: (node, timeoutMs, done) => {
+        // If attempts shared an ID, a delayed one could reopen the session after it has expired.
+        clientId = this.#config.environment.randomBytes(sessionIdBytes);
+        return node.openSession(clientId, timeoutMs, done);
+      },
+    };
+    // This call is stopped once no write waits for it.
+    const opening = (this.#current = new Call(request, Infinity));
+    if (this.#expiries > 1) await this.#loop.backOff(opening, this.#expiries - 1);
+    const result = await this.#loop.run(opening);
+    if (!(result instanceof Failure)) {
+      this.#session = new Session(clientId, false);
+      // The node may have obtained its cluster ID since the Clerk connected.
+      this.#view.identify(this.#view.current);
+      return;
+    }
+    // A cluster with C++ nodes rejects OpenSession, and needs none.
+    if (opening.stopped || this.#newestSession !== undefined) return;
+    for (let first = this.#first; first !== undefined; first = this.#first) {
+      first.call.failures = opening.failures;
+      first.settle(result);
+    }
+  }
+}
