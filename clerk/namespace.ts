@@ -11,7 +11,7 @@ import {
   type KvReply,
 } from "../proto/keyValue.js";
 import { callOptionNames, type CallOptions } from "./call.js";
-import type { Calls, Steps } from "./calls.js";
+import type { Calls } from "./calls.js";
 import { ItemStream, type ItemSource } from "./itemStream.js";
 import { json, text, type Schema, type ValueCodec } from "./codecs.js";
 import { checkOptions, checkInteger, ClerkError, invalidArgument, rethrow } from "./clerkError.js";
@@ -233,24 +233,9 @@ export class Namespace<In = string | Uint8Array, Out = string> {
    */
   async add(key: Key, amount: number, options?: UpdateOptions): Promise<number> {
     checkOptions("add", options, updateOptionNames);
-    const ttlMs = checkTtl(options);
-    const addition = addOperation(this.#view, key, amount);
+    const addition = addOperation(this.#view, key, amount, options?.ttlMs);
     const read = { kind: OperationKind.read, read: { key: addition.key } };
-    let steps: Steps = { operations: [addition, read] };
-    if (ttlMs !== undefined) {
-      const create = {
-        kind: OperationKind.put,
-        key: addition.key,
-        value: Buffer.from(String(amount)),
-        ttlMs,
-      };
-      steps = {
-        compares: [absence(addition.key!)],
-        operations: [create, read],
-        otherwise: steps.operations,
-      };
-    }
-    return getSum(await this.#calls.write("add", steps, options));
+    return getSum(await this.#calls.write("add", { operations: [addition, read] }, options));
   }
 
   /**
@@ -272,7 +257,7 @@ export class Namespace<In = string | Uint8Array, Out = string> {
     options?: UpdateOptions,
   ): Promise<In | undefined> {
     checkOptions("update", options, updateOptionNames);
-    checkTtl(options);
+    if (options?.ttlMs !== undefined) checkInteger(options.ttlMs, 1, "ttlMs");
     const caller = new AsyncResource("mprpc-raft.update");
     let outcome!: { result: In | undefined } | { error: unknown };
     const changeBytes = (value: Uint8Array | undefined): Uint8Array | undefined => {
@@ -314,8 +299,12 @@ export class Namespace<In = string | Uint8Array, Out = string> {
     return toDeleteResult(await this.#calls.write("deleteRange", { operations }, options));
   }
 
-  /** Starts building an atomic, conditional transaction. */
-  transaction(): Transaction<In, Out> {
+  /** Starts building an atomic, conditional transaction. It takes no callback: chain its steps, and end with `commit`. */
+  transaction(callback?: never): Transaction<In, Out> {
+    if (callback !== undefined)
+      throw invalidArgument(
+        "transaction takes no arguments: write transaction().put(key, value).commit()",
+      );
     return new Transaction(this.#calls, this.#view);
   }
 
@@ -536,11 +525,6 @@ export class Namespace<In = string | Uint8Array, Out = string> {
     };
     return this.#calls.read(name, request, options);
   }
-}
-
-function checkTtl({ ttlMs }: UpdateOptions = {}): number | undefined {
-  if (ttlMs !== undefined) checkInteger(ttlMs, 1, "ttlMs");
-  return ttlMs;
 }
 
 function absence(key: Uint8Array): Init<Compare> {

@@ -104,7 +104,7 @@ export type TransactionResult<Reads, OtherwiseReads> =
  *
  * Operations execute in order: a read sees earlier writes, but not later ones. A transaction is limited to 8,192
  * checks and operations in total and 16 MiB of results, or to 1,024 reads if it has nothing else. Each `commit` executes
- * a separate transaction.
+ * a separate transaction. Nothing is sent before `commit`, so awaiting the builder itself fails with INVALID_ARGUMENT.
  */
 export class Transaction<
   In = string | Uint8Array,
@@ -207,28 +207,36 @@ export class Transaction<
   }
 
   /** Appends bytes to the value of `key`; a missing key counts as empty. */
-  append(key: Key, tail: Key): this {
+  append(key: Key, tail: Key, options?: never): this {
+    rejectOptions("append", options);
     return this.#add(appendOperation(this.#view, key, tail));
   }
 
-  /** Adds an integer to the value of `key`; a missing key counts as 0. */
-  add(key: Key, amount: number): this {
-    return this.#add(addOperation(this.#view, key, amount));
+  /** Adds an integer to the value of `key`; a missing key counts as 0. `ttlMs` applies only if this creates the key. */
+  add(key: Key, amount: number, settings?: Pick<PutSettings, "ttlMs">): this {
+    checkOptions("transaction.add", settings, { ttlMs: true });
+    return this.#add(addOperation(this.#view, key, amount, settings?.ttlMs));
   }
 
   /** Deletes `key`. */
-  delete(key: Key): this {
+  delete(key: Key, options?: never): this {
+    rejectOptions("delete", options);
     return this.#add({ kind: OperationKind.delete, key: this.#view.key(key) });
   }
 
   /** Deletes all keys in a range. */
-  deleteRange(range: KeyRange): this {
+  deleteRange(range: KeyRange, options?: never): this {
+    rejectOptions("deleteRange", options);
     for (const operation of deleteOperations(this.#view, range)) this.#add(operation);
     return this;
   }
 
   /** Reads a key. Its entry, or undefined if it does not exist, is appended to the result's `reads`. */
-  read(key: Key): Transaction<In, Out, [...Reads, KeyValue<Out> | undefined], OtherwiseReads> {
+  read(
+    key: Key,
+    options?: never,
+  ): Transaction<In, Out, [...Reads, KeyValue<Out> | undefined], OtherwiseReads> {
+    rejectOptions("read", options);
     return this.#read([{ key: this.#view.key(key), end: noBytes }]);
   }
 
@@ -245,6 +253,10 @@ export class Transaction<
   otherwise<Others extends readonly unknown[], LastIn = In, LastOut = Out>(
     build: (steps: Transaction<In, Out>) => Transaction<LastIn, LastOut, Others>,
   ): Transaction<In, Out, Reads, Others> {
+    if (this.#steps.otherwise !== undefined)
+      throw invalidArgument(
+        "a transaction has only one `otherwise`: put all of its operations there",
+      );
     const steps = build(new Transaction(this.#calls, this.#view)).#steps;
     if (steps.compares.length > 0 || steps.otherwise !== undefined)
       throw invalidArgument("`otherwise` must not contain checks");
@@ -289,6 +301,19 @@ export class Transaction<
       throw branch!.operations.every(isRead) ? error : toAppliedError(error);
     }
     return { ok, revision: reply.revision, reads } as never;
+  }
+
+  /**
+   * Makes `await` throw, because awaiting a transaction without `commit` would silently write nothing.
+   * @internal
+   */
+  // oxlint-disable-next-line unicorn/no-thenable
+  get then(): unknown {
+    return () => {
+      throw invalidArgument(
+        "a transaction was awaited or returned from an async function without being committed: end it with .commit()",
+      );
+    };
   }
 
   #add(operation: Operation): this {
@@ -410,9 +435,15 @@ export function appendOperation(view: View<never, unknown>, key: Key, tail: Key)
   return { kind: OperationKind.append, key: view.key(key), value: toBytes(tail, "value") };
 }
 
-export function addOperation(view: View<never, unknown>, key: Key, amount: number): Operation {
+export function addOperation(
+  view: View<never, unknown>,
+  key: Key,
+  amount: number,
+  ttlMs: number | undefined,
+): Operation {
+  if (ttlMs !== undefined) checkInteger(ttlMs, 1, "ttlMs");
   checkInteger(amount, -Number.MAX_SAFE_INTEGER, "the amount");
-  return { kind: OperationKind.add, key: view.key(key), number: amount };
+  return { kind: OperationKind.add, key: view.key(key), number: amount, ttlMs };
 }
 
 export function deleteOperations(view: View<never, unknown>, range: KeyRange): Operation[] {
@@ -420,6 +451,14 @@ export function deleteOperations(view: View<never, unknown>, range: KeyRange): O
 }
 
 // --- helpers
+
+/** The method of the same name in `Namespace` takes options, so a caller may expect them to work here. */
+function rejectOptions(method: string, options: unknown): void {
+  if (options !== undefined)
+    throw invalidArgument(
+      `transaction.${method} takes no options: pass timeoutMs and signal to commit`,
+    );
+}
 
 function isRead({ read }: Operation): boolean {
   return read !== undefined;

@@ -48,7 +48,11 @@ export function* applyWrites(
         break;
       case OperationKind.add: {
         const old = data.newest(key);
-        data.put(key, addInteger(old?.value, write.number)!, old?.lease ?? 0);
+        data.put(
+          key,
+          addInteger(old?.value, write.number)!,
+          old?.lease ?? getLease(write, state, timeMs),
+        );
         break;
       }
       case OperationKind.delete:
@@ -79,7 +83,7 @@ export function* applyWrites(
   }
 }
 
-/** Returns the lease handle for a put, creating a private lease if it has a TTL. */
+/** Returns the lease handle for a put or an add, creating a private lease if it has a TTL. */
 function getLease(put: KvOperation, { data, leases }: KeyValueState, timeMs: number): number {
   if (put.keepLease) return data.newest(put.key)?.lease ?? 0;
   if (put.lease.length > 0) return leases.find(put.lease);

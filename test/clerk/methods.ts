@@ -97,6 +97,7 @@ export const localMethods: Record<string, readonly string[]> = {
   ItemStream: ["return"],
   Transaction: [
     "in",
+    "then",
     "writesOtherwise",
     "check",
     "compare",

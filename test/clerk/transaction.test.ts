@@ -1,4 +1,5 @@
 import { describe, expect, it } from "vitest";
+import type { Namespace } from "../../clerk/index.js";
 import { Outcome } from "../../proto/keyValue.js";
 import { RpcStatus } from "../../rpc/status.js";
 import { getFailure } from "./harness.js";
@@ -21,6 +22,57 @@ describe("a transaction", () => {
       expect(await swap(revision)).toMatchObject({ ok: false });
       expect(model.data).toEqual({ a: "2", c: "x" });
     }));
+
+  it("gives a counter its TTL only if the add creates it, also after earlier steps", () =>
+    withStore(async ({ clerk }) => {
+      const ttl = { ttlMs: 60_000 };
+      await clerk.transaction().put("old", "5").put("deleted", "5").commit();
+      const steps = clerk.transaction().delete("deleted").put("put", "5");
+      for (const key of ["deleted", "new", "new", "old", "put"]) steps.add(key, 1, ttl);
+      const { reads } = await steps.readRange({ prefix: "" }).commit();
+      for (const entries of [reads[0]!, await clerk.list().toArray()])
+        expect(entries.map(({ key, value, ttlMs }) => `${key} ${value} ${ttlMs}`)).toEqual([
+          "deleted 1 60000",
+          "new 2 60000",
+          "old 6 undefined",
+          "put 6 undefined",
+        ]);
+    }));
+
+  const options = { ttlMs: 1 } as never;
+  it.each<[string, (clerk: Namespace) => unknown]>([
+    ["is awaited without commit", (clerk) => clerk.transaction().put("a", "1")],
+    ["gets a callback", (clerk) => clerk.transaction((() => {}) as never).commit()],
+    ["gets options for append", (clerk) => clerk.transaction().append("a", "1", options).commit()],
+    ["gets options for delete", (clerk) => clerk.transaction().delete("a", options).commit()],
+    [
+      "gets options for deleteRange",
+      (clerk) => clerk.transaction().deleteRange({ prefix: "a" }, options).commit(),
+    ],
+    ["gets options for read", (clerk) => clerk.transaction().read("a", options).commit()],
+    [
+      "gets a lease for add",
+      (clerk) =>
+        clerk
+          .transaction()
+          .add("a", 1, { lease: 1 } as never)
+          .commit(),
+    ],
+    [
+      "gets a second otherwise",
+      (clerk) =>
+        clerk
+          .transaction()
+          .otherwise((each) => each)
+          .otherwise((each) => each)
+          .commit(),
+    ],
+  ])("throws and writes nothing if it %s", (_, misuse) =>
+    withStore(async ({ clerk, model }) => {
+      expect((await getFailure(Promise.resolve(clerk).then(misuse))).code).toBe("INVALID_ARGUMENT");
+      expect(model.data).toEqual({});
+    }),
+  );
 
   it("can compare every field, and whole ranges", () =>
     withStore(async ({ clerk }) => {

@@ -98,7 +98,7 @@ export const operationRules: Readonly<Record<OperationKind, OperationRules>> = {
   },
   [OperationKind.add]: {
     name: "ADD",
-    fields: field.key | field.number,
+    fields: field.key | field.number | field.ttl_ms,
     needed: 0,
     getPermissions: readsAndWrites,
     canWrite: always,

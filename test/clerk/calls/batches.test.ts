@@ -7,7 +7,7 @@ import type { FakeRequest } from "../../support/fakeNode.js";
 import { settled } from "../../support/virtualClock.js";
 import { getFailure, knownHarness, openedHarness } from "../harness.js";
 
-const getIds = ({ writes }: FakeRequest): number[] => writes.map((it) => it.requestId);
+const getIds = ({ writes }: FakeRequest): number[] => writes.map((each) => each.requestId);
 const createReply = (revision: number, outcome: Outcome = Outcome.ok): KvReply => ({
   outcome,
   leader: 0,
@@ -20,8 +20,8 @@ async function sendBatch(...options: CallOptions[]) {
   const fixture = await openedHarness(2, { silenceMs: Infinity });
   const { clerk, nodes } = fixture;
   void clerk.put("ahead", "");
-  const puts = options.map((it, at) =>
-    clerk.put(`key${at}`, "", it).catch((error: unknown) => error),
+  const puts = options.map((each, at) =>
+    clerk.put(`key${at}`, "", each).catch((error: unknown) => error),
   );
   nodes[0]!.only.reply("OK");
   await settled();
@@ -127,7 +127,7 @@ describe("a batch of writes", () => {
     const writes = Array.from({ length: count }, () => transaction.commit());
     await clock.advance(100);
     await Promise.all(writes);
-    expect(Math.max(...nodes[0]!.requests.map((it) => it.writes.length))).toBe(largest);
+    expect(Math.max(...nodes[0]!.requests.map((each) => each.writes.length))).toBe(largest);
   });
 });
 
@@ -140,7 +140,7 @@ describe("the gets of one tick", () => {
       for (let i = 0; i < count; i++) void clerk.get("key");
       await settled();
     }
-    expect(nodes[0]!.open.map((it) => it.reading!.reads.length)).toEqual([1, 3, 1, 2]);
+    expect(nodes[0]!.open.map((each) => each.reading!.reads.length)).toEqual([1, 3, 1, 2]);
   });
 
   it("keep their own deadlines", async () => {
