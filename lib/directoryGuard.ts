@@ -7,7 +7,7 @@
  * so the guard also remembers a sample of each file. That is the last write, which an older copy can't contain.
  */
 import { basename, join } from "node:path";
-import { findShortage, retryShortages } from "./shortage.js";
+import { findShortage, retryShortages, type Recheck } from "./shortage.js";
 import { lostDataError, type StorageError } from "./storageError.js";
 import {
   readPart,
@@ -59,10 +59,11 @@ export class DirectoryGuard {
     this.#neededNames = neededNames;
     const guarded: StorageFs = {
       ...base,
-      makeDirectory: (path) => this.checkAll().then(() => base.makeDirectory(path)),
-      open: (path, mode) => this.#open(path, mode).catch(this.#explain),
-      rename: (from, to) => this.#rename(from, to).catch(this.#explain),
-      unlink: (path) => this.#unlink(path).catch(this.#explain),
+      makeDirectory: (path, recheck) =>
+        this.checkAll().then(() => base.makeDirectory(path, this.#extend(recheck))),
+      open: (path, mode, recheck) => this.#open(path, mode, recheck).catch(this.#explain),
+      rename: (from, to, recheck) => this.#rename(from, to, recheck).catch(this.#explain),
+      unlink: (path, recheck) => this.#unlink(path, recheck).catch(this.#explain),
       list: (path) => base.list(path).catch(this.#explain),
       syncDirectory: (path) => base.syncDirectory(path).catch(this.#explain),
     };
@@ -201,13 +202,14 @@ export class DirectoryGuard {
     return file;
   }
 
-  async #open(path: string, mode: OpenMode): Promise<StorageFile> {
+  async #open(path: string, mode: OpenMode, recheck?: Recheck): Promise<StorageFile> {
     if (mode !== "read") await this.checkAll();
-    if (mode === "read" || !this.#isNeeded(path)) return this.#base.open(path, mode);
+    if (mode === "read" || !this.#isNeeded(path))
+      return this.#base.open(path, mode, this.#extend(recheck));
     const sample = mode === "update" ? this.#files.get(path)?.sample : undefined;
     // On an overlay file system, opening a file for writing can change its inode.
     this.#files.delete(path);
-    const writer = await this.#base.open(path, mode);
+    const writer = await this.#base.open(path, mode, this.#extend(recheck));
     try {
       return this.#guardWrites(await this.#record(path, writer, sample), writer);
     } catch (error) {
@@ -234,13 +236,16 @@ export class DirectoryGuard {
         file.sample = sample;
       },
       close: async () => {
-        // If the final size is unknown, the next check reports the file.
-        const size = await retryShortages(() => this.#base.statSync!(file.path)?.size).catch(
-          () => {},
-        );
-        file.status = { ...file.status, size: size ?? NaN };
-        file.writer = undefined;
-        await writer.close();
+        try {
+          // If the file is gone, the next check reports it.
+          const size = await retryShortages(() => this.#base.statSync!(file.path)?.size);
+          file.status = { ...file.status, size: size ?? NaN };
+        } catch (error) {
+          throw (this.#failure ??= error as StorageError);
+        } finally {
+          file.writer = undefined;
+          await writer.close();
+        }
       },
     };
   }
@@ -263,23 +268,28 @@ export class DirectoryGuard {
     return { position, bytes: Buffer.from(bytes.subarray(0, maxSampleBytes)) };
   }
 
-  async #rename(from: string, to: string): Promise<void> {
+  async #rename(from: string, to: string, recheck?: Recheck): Promise<void> {
     await this.checkAll();
     const file = this.#files.get(from);
     // A concurrent check must not take the owner's own change for a loss.
     this.#files.delete(from);
     this.#files.delete(to);
-    await this.#base.rename(from, to);
+    await this.#base.rename(from, to, this.#extend(recheck));
     if (file === undefined || !this.#isNeeded(to)) return;
     // FAT and some network file systems derive the inode number from the directory entry.
     const { ino } = await retryShortages(() => this.#stat(to));
     this.#files.set(to, Object.assign(file, { path: to, status: { ...file.status, ino } }));
   }
 
-  async #unlink(path: string): Promise<void> {
+  async #unlink(path: string, recheck?: Recheck): Promise<void> {
     await this.checkAll();
     this.#files.delete(path);
-    await this.#base.unlink(path);
+    await this.#base.unlink(path, this.#extend(recheck));
+  }
+
+  /** Adds this guard's check to that of the caller, which may be the guard of a subdirectory. */
+  #extend(recheck: Recheck | undefined): Recheck {
+    return () => this.checkAll().then(recheck);
   }
 
   /** If a call has failed because the directory is gone, reports that instead of an I/O error. */

@@ -6,8 +6,8 @@ import { getErrorCode } from "./errors.js";
 import { callOnPath, Descriptor } from "./fileCalls.js";
 import { platform } from "./platform.js";
 import { StorageError, systemError } from "./storageError.js";
+import { retryShortages, type Recheck } from "./shortage.js";
 import type { FileStatus, StorageFile, StorageFs } from "./storageFs.js";
-import { retryShortages } from "./shortage.js";
 
 const flags = { read: "r", update: "r+", create: "w+" } as const;
 
@@ -20,8 +20,13 @@ async function attempt<T>(doing: string, path: string, operation: () => Promise<
 }
 
 /** Like `attempt`, for an operation that has changed nothing if it fails with a shortage. */
-function retry<T>(doing: string, path: string, operation: () => Promise<T>): Promise<T> {
-  return attempt(doing, path, () => retryShortages(operation));
+function retry<T>(
+  doing: string,
+  path: string,
+  operation: () => Promise<T>,
+  recheck?: Recheck,
+): Promise<T> {
+  return attempt(doing, path, () => retryShortages(operation, recheck));
 }
 
 /** Number of open or opening descriptors in this process, by path. */
@@ -205,13 +210,14 @@ function statSync(path: string): FileStatus | undefined {
 }
 
 export const nodeFs: StorageFs = {
-  makeDirectory: (path) => retry("mkdir", path, () => makeDirectory(resolve(path))),
+  makeDirectory: (path, recheck) =>
+    retry("mkdir", path, () => makeDirectory(resolve(path)), recheck),
   lock: (directory) => retry("lock", directory, () => lockDirectory(directory)),
   statSync,
   list: (directory) => retry("list", directory, () => callOnPath("readdir", directory)),
-  open: (path, how) => retry("open", path, () => openFile(path, how)),
-  rename: (from, to) => retry("rename", from, () => platform.rename(from, to)),
-  unlink: (path) => retry("unlink", path, () => unlink(path)),
+  open: (path, how, recheck) => retry("open", path, () => openFile(path, how), recheck),
+  rename: (from, to, recheck) => retry("rename", from, () => platform.rename(from, to), recheck),
+  unlink: (path, recheck) => retry("unlink", path, () => unlink(path), recheck),
   syncDirectory: (path) => retry("sync", path, () => platform.syncDirectory(path)),
   freeBytes: (path) => attempt("statfs", path, () => freeBytes(path)),
 };

@@ -36,8 +36,14 @@ export function findShortage(error: unknown): string | undefined {
   return found === undefined ? findShortage(cause) : `${found}: ${explanations[found]}`;
 }
 
-/** Repeats `operation` for as long as it fails with a shortage. It must be safe to repeat after such a failure. */
-export async function retryShortages<T>(operation: () => T | Promise<T>): Promise<T> {
+/** Runs before each retry, because what the caller has checked may have changed during the wait. It rejects to end the retries. */
+export type Recheck = () => Promise<void>;
+
+/** Retries `operation` for as long as it fails with a shortage. It must be safe to retry after such a failure. */
+export async function retryShortages<T>(
+  operation: () => T | Promise<T>,
+  recheck?: Recheck,
+): Promise<T> {
   const key = {};
   try {
     for (let failures = 0; ; failures++) {
@@ -49,6 +55,7 @@ export async function retryShortages<T>(operation: () => T | Promise<T>): Promis
         setWaiting(key, shortage);
       }
       await sleep(backoffMs(failures, minRetryMs, maxRetryMs, Math.random()));
+      await recheck?.();
     }
   } finally {
     setWaiting(key, undefined);

@@ -2,9 +2,10 @@
  * The file operations that the persister uses. Production uses `nodeFs`; tests use in-memory disks that simulate loss
  * of unsynced data, torn writes and I/O errors.
  *
- * All operations report failures as `StorageError`.
+ * All operations report failures as `StorageError`. Those that have changed nothing yet wait for a shortage to pass.
  */
 import { dirname } from "node:path";
+import type { Recheck } from "./shortage.js";
 
 export interface StorageFile {
   readonly path: string;
@@ -37,7 +38,7 @@ export interface StorageLock {
 
 export interface StorageFs {
   /** Durably creates the directory and any missing parents. Succeeds if it already exists. */
-  makeDirectory(path: string): Promise<void>;
+  makeDirectory(path: string, recheck?: Recheck): Promise<void>;
   /**
    * Locks the directory against other processes and other callers in this process. The lock is released when the
    * returned function is called or the process exits.
@@ -51,11 +52,11 @@ export interface StorageFs {
   statSync?(path: string): FileStatus | undefined;
   /** Returns the file names in unspecified order. */
   list(directory: string): Promise<string[]>;
-  open(path: string, mode: OpenMode): Promise<StorageFile>;
+  open(path: string, mode: OpenMode, recheck?: Recheck): Promise<StorageFile>;
   /** Atomically replaces `to`. Durable once the directory is synced. */
-  rename(from: string, to: string): Promise<void>;
+  rename(from: string, to: string, recheck?: Recheck): Promise<void>;
   /** Open handles to the file remain fully readable. */
-  unlink(path: string): Promise<void>;
+  unlink(path: string, recheck?: Recheck): Promise<void>;
   syncDirectory(path: string): Promise<void>;
   /** Returns the free bytes on the file system containing `path`, or Infinity if unknown. */
   freeBytes(path: string): Promise<number>;

@@ -1,7 +1,7 @@
 // Runs a node in a process that has real problems. An exception fails the test: see troubles.slow.test.ts.
 import assert from "node:assert/strict";
 import { once } from "node:events";
-import { closeSync, mkdirSync, openSync, rmdirSync } from "node:fs";
+import { closeSync, mkdirSync, openSync, readdirSync, renameSync, rmdirSync } from "node:fs";
 import { join } from "node:path";
 import { startNode } from "../../../dist/embed/index.js";
 import { processWide } from "../../../dist/embed/processWide.js";
@@ -56,6 +56,20 @@ const scenarios = {
     release();
     assert.equal(await successor.clerk.get("first"), "1");
     await successor.close();
+  },
+
+  async replacedDirectory() {
+    const node = await startNode(options);
+    const failed = once(node, "error");
+    await node.ready();
+    const release = exhaustDescriptors();
+    await writeUntilShortage(node);
+    const directory = join(options.dataDir, "node0");
+    renameSync(directory, join(root, "moved"));
+    mkdirSync(directory);
+    release();
+    assert.equal((await failed)[0].code, "MISSING");
+    assert.deepEqual(readdirSync(directory), []);
   },
 
   async workingDirectory() {

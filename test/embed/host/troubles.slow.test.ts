@@ -14,6 +14,7 @@ function run(scenario: string): Subprocess {
 describe.runIf(process.platform === "linux")("in a process with problems", () => {
   test.each([
     ["writes and a takeover wait for descriptors, and closing does not", "descriptors"],
+    ["a retry creates no file in a directory that was replaced meanwhile", "replacedDirectory"],
     ["a node outlives its working directory", "workingDirectory"],
     ["a logger may throw or reject", "logger"],
   ])("%s", async (_, scenario) => {
