@@ -1,4 +1,3 @@
-import type { AsyncResource } from "node:async_hooks";
 import { captureContext } from "../lib/background.js";
 import { tick } from "../lib/tick.js";
 import { Outcome, type KvReply, type ReadRequest } from "../proto/keyValue.js";
@@ -12,10 +11,16 @@ const maxGetsPerBatch = 100;
 /** A get of a longer key is sent alone, which bounds the size of a batch. */
 const maxKeyBytes = 1024;
 
-interface Get {
+/** A class for the same reason as `Link`. */
+class Get {
   readonly call: Call<KvReply>;
-  readonly context: AsyncResource;
+  readonly context = captureContext();
   readonly resolve: (result: KvReply | Failure | Promise<KvReply | Failure>) => void;
+
+  constructor(call: Call<KvReply>, resolve: Get["resolve"]) {
+    this.call = call;
+    this.resolve = resolve;
+  }
 }
 
 /** Whether the request is a linearizable read of the latest value of one key. */
@@ -52,7 +57,7 @@ export class GetBatcher {
     if (waiting === undefined || call.request.bytes > maxKeyBytes) return this.#loop.run(call);
     return new Promise((resolve) => {
       call.wake = () => resolve(call.stopped!);
-      waiting.push({ call, context: captureContext(), resolve });
+      waiting.push(new Get(call, resolve));
     });
   }
 

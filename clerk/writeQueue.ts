@@ -1,4 +1,3 @@
-import type { AsyncResource } from "node:async_hooks";
 import { captureContext, inBackground } from "../lib/background.js";
 import { KiB } from "../lib/bytes.js";
 import { LinkedList } from "../lib/linkedList.js";
@@ -79,12 +78,19 @@ export class Write implements Request<KvReply> {
   }
 }
 
-interface QueuedWrite {
+/** A class for the same reason as `Link`. */
+class QueuedWrite {
   readonly write: Write;
   readonly call: Call;
-  readonly context: AsyncResource;
+  readonly context = captureContext();
   /** Ends the call, and removes it from the queue. */
   readonly settle: (result: KvReply | Failure) => void;
+
+  constructor(write: Write, call: Call, settle: QueuedWrite["settle"]) {
+    this.write = write;
+    this.call = call;
+    this.settle = settle;
+  }
 }
 
 /**
@@ -134,7 +140,7 @@ export class WriteQueue {
         settle(call.stopped!);
         if (this.#writeCount === 0) this.#current?.stop(call.stopped!);
       };
-      const link = this.#queue.add({ write, call, context: captureContext(), settle });
+      const link = this.#queue.add(new QueuedWrite(write, call, settle));
       this.#writeCount++;
       this.#startDraining();
     });

@@ -1,7 +1,13 @@
-export interface Link<T> {
+/** Not an object literal, which V8 may pretenure. A removed link would then keep its item alive until a major GC. */
+export class Link<T> {
   readonly item: T;
   previous: Link<T> | null;
-  next: Link<T> | null;
+  next: Link<T> | null = null;
+
+  constructor(item: T, previous: Link<T> | null) {
+    this.item = item;
+    this.previous = previous;
+  }
 }
 
 /** For items that come and go at a high rate. A `Set` keeps rehashing then, and its old tables burden the garbage collector. */
@@ -17,7 +23,7 @@ export class LinkedList<T> {
 
   /** Pass the result to `remove`, once. */
   add(item: T): Link<T> {
-    const link: Link<T> = { item, previous: this.#last, next: null };
+    const link = new Link(item, this.#last);
     if (this.#last === null) this.#first = link;
     else this.#last.next = link;
     this.size++;

@@ -1,4 +1,4 @@
-import { getScheduler, type Job, type Scheduler } from "../../lib/scheduler.js";
+import { getScheduler, keysPerStep, type Job, type Scheduler } from "../../lib/scheduler.js";
 import { Outcome, type RangeRead, type Txn } from "../../proto/keyValue.js";
 import { none } from "../../proto/keyValueParts.js";
 import type { AccessCheck } from "./accessControl.js";
@@ -6,7 +6,13 @@ import type { CostLimits } from "../state/log/entries.js";
 import { listOperations } from "../state/log/operationRules.js";
 import { Evaluation } from "../state/transactionEvaluation.js";
 import { entryOverheadBytes } from "../state/rangeReader.js";
-import { createResult, encodeEntry, Output, toEntry } from "../state/results.js";
+import {
+  createResult,
+  encodeEntry,
+  Output,
+  toEntry,
+  type EncodedResult,
+} from "../state/results.js";
 import type { LeaseQuery, LeaseReply, ResultOptions, StoreReply } from "../store.js";
 import { readLeases } from "./leaseReads.js";
 import type { PendingRequest } from "../../cluster/replica/pendingRequests.js";
@@ -52,23 +58,37 @@ export class LocalReads {
     return { maxKeys: options.maxKeysPerRequest, maxBytes };
   }
 
-  /** Fast path for the latest value of one key. Returns null for any other read, or if it needs a reservation. */
-  readKey(read: RangeRead, request: PendingRequest, options: ResultOptions): StoreReply["results"] {
+  /** Fast path for the latest values of a few keys. Returns null for any other reads, or if they need a reservation. */
+  readKeys(
+    reads: readonly RangeRead[],
+    request: PendingRequest,
+    options: ResultOptions,
+  ): StoreReply["results"] {
     const { state, clock } = this.#config;
-    const { controller } = request;
-    if (!isPlainGet(read) || this.#memory.isBlocked(controller.origin)) return null;
+    const { origin } = request.controller;
+    const { maxKeys, maxBytes } = this.getLimits(options);
+    // `Evaluation` counts the search for a key, and the entry that it finds.
+    const isFew = reads.length === 1 || 2 * reads.length <= Math.min(keysPerStep, maxKeys);
+    if (!isFew || !reads.every(isPlainGet) || this.#memory.isBlocked(origin)) return null;
     const { machine } = state;
     const { revision } = machine.data;
-    const found = machine.data.at(read.key, revision);
-    const bytes = found === undefined ? 0 : found.key.length + found.value.length;
-    if (entryOverheadBytes + bytes >= minTrackedBytes) return null;
-    // Skip the clock for keys without a TTL.
-    const entry = found && toEntry(found, machine, found.lease === 0 ? 0 : clock.estimateMs);
-    const chunks = entry ? [encodeEntry(options.format, entry, entryOverheadBytes + bytes)] : none;
-    this.#memory.chargeUntilSent(controller.origin, bytes);
-    const entryCount = found === undefined ? 0 : 1;
-    const count = read.withCount ? entryCount : 0;
-    return [createResult(chunks, revision, { count, entryCount })];
+    const results: EncodedResult[] = [];
+    let totalBytes = 0;
+    for (const { key, withCount } of reads) {
+      const found = machine.data.at(key, revision);
+      const bytes = entryOverheadBytes + key.length + (found?.value.length ?? 0);
+      totalBytes += bytes;
+      if (totalBytes >= minTrackedBytes || (reads.length > 1 && totalBytes > maxBytes)) return null;
+      // Skip the clock for keys without a TTL.
+      const entry = found && toEntry(found, machine, found.lease === 0 ? 0 : clock.estimateMs);
+      const chunks = entry ? [encodeEntry(options.format, entry, bytes)] : none;
+      const entryCount = chunks.length;
+      results.push(
+        createResult(chunks, revision, { count: withCount ? entryCount : 0, entryCount }),
+      );
+    }
+    this.#memory.chargeUntilSent(origin, totalBytes);
+    return results;
   }
 
   run(read: LocalRead): void {

@@ -242,8 +242,8 @@ export class ReplicatedStore implements Store {
     const serve = this.#pace(reads.length, request, (ageMs) => {
       const check: AccessCheck = (user) => checkReads(reads, user);
       if (!this.#mayRead(check, request)) return;
-      const isOneRead = reads.length === 1 && revision === 0;
-      const results = isOneRead ? this.#localReads.readKey(reads[0]!, request, options) : null;
+      const isLatest = reads.length > 0 && revision === 0;
+      const results = isLatest ? this.#localReads.readKeys(reads, request, options) : null;
       if (results !== null)
         return request.finish({
           outcome: Outcome.ok,
