@@ -75,6 +75,8 @@ function splitBrainFindings(nodes: readonly NodeStatus[]): Finding[] {
 
 /** Only one node can listen at an address, so the other members that are recorded there can't be reached. */
 export function sharedAddressFindings(nodes: readonly NodeStatus[]): Finding[] {
+  // Without a response, the addresses come from the caller's list, and say nothing about the members.
+  if (nodes.every(({ status }) => status === null)) return [];
   return [...new Set(nodes.map(({ address }) => address))].flatMap((address): Finding[] => {
     const ids = [...new Set(nodes.filter((it) => it.address === address).map(({ id }) => id))];
     if (address === "" || ids.length < 2) return [];

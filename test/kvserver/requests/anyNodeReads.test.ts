@@ -49,8 +49,11 @@ test("a node without a leader serves only stale reads", async () => {
   await put("1");
   const alone = await cluster.follower();
   const hour = 3_600_000;
-  const { revision, ageMs } = await read(alone, { maxAgeMs: hour });
-  expect(ageMs).toBe(0);
+  // The node may have passed a read barrier for its own readiness check, so demand a newer one.
+  const { revision } = await eventually("a read that has passed a barrier", async () => {
+    const reply = await read(alone, { maxAgeMs: 1 });
+    return reply.ageMs === 0 && reply;
+  });
   await cluster.stopAll(alone);
 
   const old = await read(alone, { maxAgeMs: hour });
