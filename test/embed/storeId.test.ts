@@ -43,7 +43,7 @@ test("calls don't reach a new store at the same path", async () => {
   const next = await start({ dataDir });
   await next.ready();
   const clerk = new LocalClerk(route, { timeoutMs: 1_000 });
-  await expect(clerk.put("k", "late")).rejects.toThrow();
+  await expect(clerk.put("k", "late")).rejects.toMatchObject({ name: "ClerkError" });
   await clerk.close();
   expect(await next.clerk.get("k")).toBeUndefined();
 });

@@ -61,14 +61,15 @@ test("an older copy that overwrites the active segment is not written to", async
   expect(fs.readFileSync(path).equals(fs.readFileSync(`${path}.old`))).toBe(true);
 });
 
+const overwrite = (path: string): void => {
+  fs.writeFileSync(path, Buffer.alloc(fs.statSync(path).size, "x"));
+  // Timestamps are coarse, and the file has only just been written.
+  fs.utimesSync(path, 1, 1);
+};
+
 test("an idle persister notices each loss of each file", async () => {
   const names = (await openLive()).list();
   expect(names).toHaveLength(6);
-  const overwrite = (path: string): void => {
-    fs.writeFileSync(path, Buffer.alloc(fs.statSync(path).size, "x"));
-    // Timestamps are coarse, and the file has only just been written.
-    fs.utimesSync(path, 1, 1);
-  };
   const runs = names.flatMap((name, at) =>
     [...Object.values(losses), ...(name.startsWith("lock") ? [] : [overwrite])].map(
       async (lose) => {
@@ -127,7 +128,7 @@ test("new timestamps, modes and hard links are no loss", async () => {
 });
 
 test("a check that fails through a shortage delays the acknowledgment", async () => {
-  const statSync = vi.fn((path: string) => nodeFs.statSync!(path));
+  const statSync = vi.fn<NonNullable<typeof nodeFs.statSync>>((path) => nodeFs.statSync!(path));
   const { append } = await openLive({ ...nodeFs, statSync });
   let failuresLeft = 4;
   statSync.mockImplementation((path) => {
