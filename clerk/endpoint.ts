@@ -33,8 +33,6 @@ export interface EndpointConfig {
   readonly onSilence: (endpoint: Endpoint) => void;
 }
 
-/** Cap on a write's attempt timeout, as a multiple of `attemptTimeoutMs`. The default allows for two syncs of 5 s. */
-const maxAttemptTimeouts = 6;
 const silenceGrowth = 1.25;
 
 /**
@@ -100,18 +98,16 @@ export class Endpoint {
 
   /**
    * Makes one attempt. Unless the cluster is known to have no C++ nodes, the endpoint must be connected.
-   * @param isSlow allows for a slow disk.
+   * @param serveMs how long the node may take once the request has arrived.
    */
   send<Reply extends NodeReply>(
     call: Call<Reply>,
     now: number,
-    isSlow: boolean,
+    serveMs: number,
   ): Promise<Reply | AttemptFailure> {
-    const { options } = this.#config;
     const { request, deadline } = call;
     return this.#wait<Reply>(call, (done) => {
-      const attemptMs =
-        options.attemptTimeoutMs * (isSlow ? maxAttemptTimeouts : 1) + this.#transferMs;
+      const attemptMs = serveMs + this.#transferMs;
       const node = this.stub.protocolVersion === 1 ? this.#v1 : this.stub;
       call.isInFlight = true;
       return request.send(node, Math.min(attemptMs, deadline - now), done);

@@ -3,8 +3,9 @@ export const clerkDefaults = {
   /** Timeout of a call that sets none, in milliseconds, including retries. */
   timeoutMs: 30_000,
   /**
-   * Timeout per attempt in milliseconds, excluding request transfer time. Extended while a reply is being received. While
-   * writes are slow, they get six times as long. A connection that is unresponsive for this long is replaced.
+   * Timeout per attempt in milliseconds, excluding the time to transfer the request and to replicate a write. Extended
+   * while a reply is being received. While writes are slow, they get six times as long.
+   * A connection that is unresponsive for this long is replaced.
    */
   attemptTimeoutMs: 2_000,
   /**

@@ -1,11 +1,15 @@
 import { backoffMs } from "../lib/backoff.js";
 import { Outcome } from "../proto/keyValue.js";
+import { maxTransferMs } from "../rpc/options.js";
 import { RpcStatus } from "../rpc/status.js";
-import { CallQueue, Failure, timedOut, type Call } from "./call.js";
+import { CallQueue, Failure, timedOut, type Call, type Request } from "./call.js";
 import type { ClusterView } from "./clusterView.js";
 import type { Endpoint, EndpointConfig } from "./endpoint.js";
 import { findMisconfiguration, getRemedy, isKnownOutcome } from "./outcome.js";
 import { notLeader, type AttemptFailure, type NodeReply } from "./serverNode.js";
+
+/** The attempt timeout while writes are slow, as a multiple of `attemptTimeoutMs`. The default allows for two syncs of 5 s. */
+const maxAttemptTimeouts = 6;
 
 export type RetryConfig = Pick<EndpointConfig, "options" | "environment">;
 
@@ -71,6 +75,9 @@ export class RetryLoop {
         await this.backOff(call, rounds++);
         continue;
       }
+      // The view has abandoned this attempt in favor of its current node. Go there even if the call has failed there
+      // before, instead of uploading the request to yet another follower.
+      if (result.status === RpcStatus.CANCELLED) tried = tried.filter((it) => it !== view.current);
       tried.push(endpoint);
       // A cancellation says nothing about the node, but calls with short deadlines must move on from one that hangs.
       const isCanceled = call.stopped !== undefined && call.stopped !== timedOut;
@@ -111,7 +118,7 @@ export class RetryLoop {
   ): Promise<Reply | AttemptFailure> {
     const { isWrite } = call.request;
     onAttempt?.(endpoint, now, call.isAmbiguous);
-    const result = await endpoint.send(call, now, isWrite && this.#areWritesSlow);
+    const result = await endpoint.send(call, now, this.#getServeMs(call.request));
     if (!("outcome" in result)) {
       if (isWrite && result.status === RpcStatus.DEADLINE_EXCEEDED) this.#measureWrite(now);
       return result;
@@ -139,6 +146,15 @@ export class RetryLoop {
       this.retryNow();
     }
     return result;
+  }
+
+  /** How long a node may take to serve a request. A write waits for the disks, and for the transfer of one copy per member. */
+  #getServeMs({ isWrite, bytes }: Request): number {
+    const { attemptTimeoutMs } = this.#config.options;
+    if (!isWrite) return attemptTimeoutMs;
+    const copies = this.#view.list?.members.length ?? 0;
+    const diskMs = attemptTimeoutMs * (this.#areWritesSlow ? maxAttemptTimeouts : 1);
+    return diskMs + Math.floor(maxTransferMs(copies * bytes));
   }
 
   #measureWrite(sentAt: number): void {

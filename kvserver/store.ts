@@ -119,7 +119,7 @@ export interface StoreStatus {
 /**
  * Every method works on any node. The controller supplies the principal, in its `origin`, and cancellation, which
  * includes the client's deadline. It is never failed by the store, so it can be used for several calls. No call waits
- * for the cluster for longer than `requestTimeoutMs`.
+ * for the cluster for longer than `requestTimeoutMs`, plus the time to replicate its bytes if it is a write in a session.
  */
 export interface Store {
   /** The latest revision that this node has applied, or 0 while it is loading its state. */

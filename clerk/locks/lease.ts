@@ -64,6 +64,8 @@ export class ManagedLease implements Lease, AbortListener {
   /** Time until which the lease is guaranteed to be alive. */
   expiresAt = Infinity;
   renewAt = Infinity;
+  /** When the latest successful grant or renewal was sent. */
+  renewedAt = -Infinity;
   /** The lock key held under this lease. If it is deleted, the lease is revoked too. */
   lockKey: Waiter | null = null;
   readonly #keeper: LeaseKeeper;

@@ -23,6 +23,11 @@ const maxCloseMs = 1_000;
 
 /** Leases due within this interval are renewed early, so that renewals can be batched. */
 const renewEarlyMs = 100;
+/**
+ * A renewal that has no reply after this fraction of the TTL is joined by another one. Both may be waiting behind a large
+ * log entry, and the TTL then counts from the later one.
+ */
+const renewAgainFraction = 1 / 6;
 
 /**
  * Tracks all leases of a Clerk and renews them in batches.
@@ -177,6 +182,9 @@ export class LeaseManager implements LeaseKeeper {
   #extend(lease: ManagedLease, sentAt: number, ttlMs: number): void {
     if (!this.#kept.has(lease)) return;
     const certainMs = ttlMs / (1 + maxClockDrift);
+    // Renewals overlap, so an earlier one may complete last.
+    if (sentAt < lease.renewedAt) return;
+    lease.renewedAt = sentAt;
     lease.expiresAt = sentAt + certainMs;
     lease.renewAt = sentAt + certainMs / 3;
     this.#wakeAt(lease.renewAt);
@@ -209,7 +217,11 @@ export class LeaseManager implements LeaseKeeper {
 
   async #renew(leases: readonly ManagedLease[]): Promise<void> {
     const { environment, options } = this.#calls;
-    const timeoutMs = Math.max(...leases.map(({ expiresAt }) => expiresAt)) - environment.now();
+    // An earlier renewal may yet extend the lease, so a later one gets as much time as the first. It must not outlast
+    // the attempts to revoke a lost lease, which end after the Clerk's `timeoutMs`.
+    const getTimeoutMs = ({ expiresAt, ttlMs }: ManagedLease): number =>
+      Math.max(expiresAt - environment.now(), Math.min((2 * ttlMs) / 3, options.timeoutMs));
+    const timeoutMs = Math.max(...leases.map(getTimeoutMs));
     const ids = leases.map(({ id }) => id);
     const request: Request<KeepAliveReply> = {
       name: "keep-alive",
@@ -219,7 +231,8 @@ export class LeaseManager implements LeaseKeeper {
       send: (node, attemptMs, done) => node.keepAlive({ leases: ids }, attemptMs, done),
     };
     let sentAt = 0;
-    for (const lease of leases) lease.renewAt = Infinity;
+    for (const lease of leases)
+      lease.renewAt = environment.now() + lease.ttlMs * renewAgainFraction;
     try {
       const { ttlMs: ttls } = await this.#calls.run(request, {
         timeoutMs,

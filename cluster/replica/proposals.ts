@@ -6,6 +6,7 @@ import type { DiskSpace, Persister } from "../../raft/persister/persister.js";
 import type { Raft } from "../../raft/raft.js";
 import type { UnaryChannel } from "../../rpc/service.js";
 import { MprpcController } from "../../rpc/mprpcController.js";
+import { maxTransferMs, rpcDefaults } from "../../rpc/options.js";
 import {
   commandPool,
   getProposer,
@@ -130,6 +131,8 @@ export class Proposals {
   readonly #forwarded = new Map<number, number>();
   #forwardedTerm = 0;
   #batch: Batch | null = null;
+  /** Size of the forwarded commands that the leader has not responded to. */
+  #bytesInFlight = 0;
 
   constructor(config: ProposalsConfig) {
     this.#config = config;
@@ -290,10 +293,16 @@ export class Proposals {
 
   readonly #sendBatch = (): void => {
     if (this.#batch === null) return;
-    const { channel, term, attempts, commands } = this.#batch;
+    const { channel, term, attempts, commands, bytes } = this.#batch;
     this.#batch = null;
     const request = { term, commands };
-    channel.callMethod(ForwardingMethods.Propose, new MprpcController(), request, (reply) => {
+    const controller = new MprpcController();
+    this.#bytesInFlight += bytes;
+    // The channel's own timeout covers one ordinary batch, but not a large command or a backlog ahead of it.
+    if (this.#bytesInFlight > maxBatchBytes)
+      controller.timeoutMs = rpcDefaults.callTimeoutMs + maxTransferMs(this.#bytesInFlight);
+    channel.callMethod(ForwardingMethods.Propose, controller, request, (reply) => {
+      this.#bytesInFlight -= bytes;
       if (reply === null) attempts.forEach((each, at) => this.#forwardLater(each, commands[at]!));
       else for (const each of reply.not_appended) this.#notAppended(attempts[each.position]!, each);
     });

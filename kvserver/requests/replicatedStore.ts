@@ -22,6 +22,7 @@ import { replicated } from "../../proto/limits.js";
 import { createOperation, toReceivedWrite } from "../../proto/writeRequestCodec.js";
 import { nativeVersion } from "../../raft/core/index.js";
 import type { MethodDescriptor, StreamSource } from "../../rpc/service.js";
+import { maxTransferMs } from "../../rpc/options.js";
 import { RpcError, RpcStatus } from "../../rpc/status.js";
 import type { MprpcController } from "../../rpc/mprpcController.js";
 import type { AccessCheck } from "./accessControl.js";
@@ -200,6 +201,8 @@ export class ReplicatedStore implements Store {
     }
     if (options.redirects === true && !raft.getState().isLeader)
       return request.finish(notLeaderError);
+    // Clients without a session, such as etcd's and the C++ clerk, rely on a fixed timeout.
+    if (txn.firstUnfinished > 0) this.#allowForReplication(request, txn.encoded.length);
     const write = { txn, request, options };
     // Skip the closure in the common case.
     if (access.isUnrestricted(controller)) return this.#write(write);
@@ -221,6 +224,7 @@ export class ReplicatedStore implements Store {
         RequestError.of("unsupported", "a cluster in C++-compatible mode accepts no batches"),
       );
     const request = requests.add(controller, done);
+    this.#allowForReplication(request, encoded.length);
     // Checking the writes as one transaction bounds the work of the check.
     const check: AccessCheck = (user) =>
       checkTxn(concatenate(writes), user, state.machine) ?? checkWriter(user);
@@ -500,6 +504,14 @@ export class ReplicatedStore implements Store {
     const done: LocalRead["done"] = (outcome, at, results) =>
       request.finish({ outcome, revision: at, results, ageMs });
     this.#localReads.run({ txn, check, revision, options, request, done });
+  }
+
+  /**
+   * Extends a write's deadline by the time to send one copy per member: one to the leader, and one to each follower over
+   * the leader's link. An earlier timeout would make the Clerk send the same bytes again over links that are already full.
+   */
+  #allowForReplication(request: PendingRequest, bytes: number): void {
+    request.timeLeftMs += maxTransferMs(bytes * this.#config.raft.members.members.length);
   }
 
   #write(write: Write): void {

@@ -34,6 +34,19 @@ describe("an attempt", () => {
     expect(nodes[1]!.open).toHaveLength(1);
   });
 
+  it("that is abandoned at a follower returns to the leader, not to another follower", async () => {
+    const { clerk, nodes, clock } = await openedHarness(3, { silenceMs: 100 });
+    for (const [id, node] of nodes.entries()) node.report(0, id === 1 ? Infinity : 10);
+    const put = clerk.put("x", value);
+    await clock.advance(1);
+    nodes[0]!.only.reply("ErrWrongLeader");
+    await clock.advance(500);
+    expect(nodes[1]!.only.cancelled).toBe(true);
+    expect(nodes[2]!.requests).toHaveLength(0);
+    nodes[0]!.only.reply("OK");
+    await put;
+  });
+
   it("of a large put fails over from a hung leader immediately", async () => {
     const { clerk, nodes, clock } = await openedHarness(3, { silenceMs: 100 });
     for (const node of nodes.slice(1)) node.onRequest = (request) => request.reply("OK");

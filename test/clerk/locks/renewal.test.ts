@@ -49,6 +49,14 @@ describe("a lock's abort signal", () => {
     expect(await cluster.wait(cluster.client().clerk.tryLock("x"))).toBeUndefined();
   });
 
+  it("is not aborted when each renewal takes more than half of the TTL", async () => {
+    const client = cluster.client({ attemptTimeoutMs: 30_000 });
+    const lock = await cluster.wait(client.clerk.lock("x"));
+    client.latencyMs = 3_000;
+    await cluster.clock.advance(60_000);
+    expect(lock.signal.aborted).toBe(false);
+  });
+
   it("is not aborted by a short cluster outage", async () => {
     const client = cluster.client();
     const lock = await cluster.wait(client.clerk.lock("x"));
