@@ -114,6 +114,7 @@ export abstract class ReplicaServer<
       getLastApplied: () => this.lastApplied,
       admit: (command) => this.admit(command),
       addsNoData: (command) => this.addsNoData(command),
+      onAppended: (command) => this.onAppended(command),
     }));
     const state = (this.state = new AppliedState({
       raft,
@@ -227,6 +228,9 @@ export abstract class ReplicaServer<
   protected admit(_command: Uint8Array): RequestError | null {
     return null;
   }
+
+  /** Called on the leader after it has appended a proposal. */
+  protected onAppended(_command: Uint8Array): void {}
 
   /** Called on a leader whose disk is nearly full: see `Raft.start`. */
   protected addsNoData(_command: Uint8Array): boolean {

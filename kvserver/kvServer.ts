@@ -29,6 +29,7 @@ import type { ServiceParts } from "./requests/serviceParts.js";
 import { decodeBoostOp, isBoostOp } from "./state/cpp/boostOp.js";
 import {
   accessKind,
+  batchKind,
   decodeWrites,
   getWriteCredential,
   sessionKind,
@@ -83,6 +84,7 @@ export class KvServer extends ReplicaServer<KvStateMachine, KvOptions> implement
   #warnsOfPlaintext: boolean;
   #leaderChanges = 0;
   #lastLeaderTerm = 0;
+  #extraWriteCount = 0;
   #checkedMs = -Infinity;
   #memory = { usage: unlimitedMemory, atMs: -Infinity };
   #cancelCheck: Timer | null = null;
@@ -185,7 +187,11 @@ export class KvServer extends ReplicaServer<KvStateMachine, KvOptions> implement
   }
 
   getActivity(): Activity {
-    return { readCount: this.#store.readCount, watches: this.watches };
+    return {
+      readCount: this.#store.readCount,
+      extraWriteCount: this.#extraWriteCount,
+      watches: this.watches,
+    };
   }
 
   canForward(command: Uint8Array): boolean {
@@ -216,6 +222,10 @@ export class KvServer extends ReplicaServer<KvStateMachine, KvOptions> implement
       }
     const full = this.#checkQuota(command);
     return full === null ? null : RequestError.of("storageFull", full);
+  }
+
+  protected override onAppended(command: Uint8Array): void {
+    if (command[0] === batchKind) this.#extraWriteCount += decodeWrites(command).length - 1;
   }
 
   protected override addsNoData(command: Uint8Array): boolean {

@@ -92,6 +92,7 @@ export interface ProposalsConfig {
   readonly admit: (command: Uint8Array) => RequestError | null;
   /** See `Raft.start`. */
   readonly addsNoData: (command: Uint8Array) => boolean;
+  readonly onAppended: (command: Uint8Array) => void;
 }
 
 const leaderChanged = RequestError.of(
@@ -250,7 +251,9 @@ export class Proposals {
     const { index, rejection } = raft.start(command, persister.space.isLow && addsNoData(command));
     switch (rejection) {
       case null:
-        return index < 0 ? notLeaderError : index;
+        if (index < 0) return notLeaderError;
+        this.#config.onAppended(command);
+        return index;
       case "handingOver":
         redirects.transferStarted();
         return notLeaderError;

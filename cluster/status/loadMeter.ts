@@ -15,6 +15,8 @@ export type LoadReport = mprpc.maintenance.v1.NodeLoad.$Properties;
 /** What a server counts of its own requests. */
 export interface Activity {
   readonly readCount: number;
+  /** Number of writes that followed the first one in a proposed command. Absent if the server has no batches. */
+  readonly extraWriteCount?: number;
   /** Absent if the server has no watches. */
   readonly watches?: {
     readonly watchers: readonly unknown[];
@@ -164,7 +166,7 @@ export class LoadMeter {
 
   #count(): Counts {
     const { raft } = this.#config;
-    const { readCount } = this.#config.getActivity();
+    const { readCount, extraWriteCount = 0 } = this.#config.getActivity();
     const load = this.#config.load();
     const gets = load.methods.find(({ method }) => method.name === "Get");
     const clients = load.clients.filter(
@@ -177,7 +179,7 @@ export class LoadMeter {
       reads: readCount + (gets?.ended[RpcStatus.OK] ?? 0),
       // Excludes rejections due to the storage quota, which don't indicate overload.
       rejected: load.rejected + raft.proposalLatency.rejectedCount,
-      writes: raft.proposalLatency.commandCount,
+      writes: raft.proposalLatency.commandCount + extraWriteCount,
       calls: new Map(
         clients.map(({ origin, calls, receivedBytes, sentBytes }) => [
           origin,

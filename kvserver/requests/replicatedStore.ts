@@ -118,7 +118,7 @@ const minPacedCost = 16;
  * The state machine decides whether a write is allowed. The earlier check only keeps denied writes out of the log.
  */
 export class ReplicatedStore implements Store {
-  /** Total number of authorized read requests, from all front ends. */
+  /** Total number of authorized reads, from all front ends. Each key or range of a Read request counts. */
   readCount = 0;
   readonly #config: ReplicatedStoreConfig;
   readonly #memory: ResultMemory;
@@ -245,7 +245,7 @@ export class ReplicatedStore implements Store {
     const { reads, revision } = message;
     const serve = this.#pace(reads.length, request, (ageMs) => {
       const check: AccessCheck = (user) => checkReads(reads, user);
-      if (!this.#mayRead(check, request)) return;
+      if (!this.#mayRead(check, request, Math.max(1, reads.length))) return;
       const isLatest = reads.length > 0 && revision === 0;
       const results = isLatest ? this.#localReads.readKeys(reads, request, options) : null;
       if (results !== null)
@@ -485,9 +485,9 @@ export class ReplicatedStore implements Store {
     return rejection === null;
   }
 
-  #mayRead(check: AccessCheck, request: PendingRequest): boolean {
+  #mayRead(check: AccessCheck, request: PendingRequest, count = 1): boolean {
     const isAllowed = this.#isAllowed("Read", check, request);
-    if (isAllowed) this.readCount++;
+    if (isAllowed) this.readCount += count;
     return isAllowed;
   }
 
