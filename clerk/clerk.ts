@@ -144,7 +144,8 @@ export let getInternals: (clerk: Clerk) => { readonly calls: Calls; readonly lea
 
 /**
  * Client of the key-value store. Up to `maxQueuedCalls` calls can be queued. Each write is applied at most once,
- * regardless of retries. Concurrent calls are unordered: await a put before starting a call that depends on it.
+ * regardless of retries. The writes of one Clerk take effect in the order of their calls, except for `update` and locks,
+ * which take several requests. A read is sure to see a write only if that write was awaited.
  *
  * ```ts
  * const clerk = new Clerk("nodes.conf");

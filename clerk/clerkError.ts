@@ -9,7 +9,7 @@ export const clerkErrorCodes = {
   UNDECODABLE: "failed to decode value",
   /** The request or the response exceeds the size limit. */
   TOO_LARGE: "too large",
-  /** The store has reached its quota (`maxDataBytes`), or a node is low on memory. Deletes are still accepted. */
+  /** The store has reached its quota (`maxDataBytes`), or a node is low on memory or disk space. Deletes are still accepted. */
   STORE_FULL: "storage quota exceeded",
   /** A CORRUPT alarm is active. Nothing was changed: repair the cluster, then disarm the alarm. */
   CORRUPT: "the data is marked as corrupt",

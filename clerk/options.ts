@@ -17,9 +17,12 @@ export const clerkDefaults = {
   minBackoffMs: 5,
   /** Upper bound of the retry backoff, in milliseconds. */
   maxBackoffMs: 250,
-  /** Maximum number of calls that await a reply. Additional calls are queued in order. */
+  /**
+   * Maximum number of reads that await a reply, and of writes in a batch, which never has more than 1,024. Additional calls
+   * are queued in order.
+   */
   maxCallsInFlight: 1024,
-  /** Maximum number of queued calls. Additional calls fail with OVERLOADED. */
+  /** Maximum number of queued reads, and of queued writes. Additional calls fail with OVERLOADED. */
   maxQueuedCalls: 65_536,
 };
 
