@@ -243,7 +243,7 @@ export const writeBatchRequestCodec = handCodec<ReceivedBatch, Init<WriteBatchRe
     while (reader.pos < reader.len) {
       const field = reader.tag();
       if (field === tag.bytes1) writes = add(writes, readPart(reader, readWriteRequest), "writes");
-      else rejectUnknownField(field, "the batch");
+      else rejectUnknownField(field, "the request");
     }
     return { writes, encoded };
   },

@@ -10,6 +10,8 @@ import {
   readRequestCodec,
   watchReplyCodec,
   watchRequestCodec,
+  writeBatchReplyCodec,
+  writeBatchRequestCodec,
   writeReplyCodec,
   writeRequestCodec,
   type Init,
@@ -98,17 +100,23 @@ const resultOfDepth = (depth: number): fc.Arbitrary<object> =>
   });
 const reply = { outcome: fc.nat(13), leader: fc.integer() };
 const kvReply = { ...reply, revision: int64, results: listOf(resultOfDepth(2)) };
+const write = fc.record({
+  clientId: bytes,
+  requestId: int64,
+  firstUnfinished: int64,
+  ...txnFields(2),
+});
 
 const requests = {
   WriteRequest: {
     ours: writeRequestCodec,
     theirs: generated.WriteRequestCodec,
-    message: fc.record({
-      clientId: bytes,
-      requestId: int64,
-      firstUnfinished: int64,
-      ...txnFields(2),
-    }),
+    message: write,
+  },
+  WriteBatchRequest: {
+    ours: writeBatchRequestCodec,
+    theirs: generated.WriteBatchRequestCodec,
+    message: fc.record({ writes: listOf(write) }),
   },
   ReadRequest: {
     ours: readRequestCodec,
@@ -145,6 +153,11 @@ const replies = {
     theirs: generated.WriteReplyCodec,
     message: fc.record(kvReply),
   },
+  WriteBatchReply: {
+    ours: writeBatchReplyCodec,
+    theirs: generated.WriteBatchReplyCodec,
+    message: fc.record({ ...reply, replies: listOf(fc.record(kvReply)) }),
+  },
   ReadReply: {
     ours: readReplyCodec,
     theirs: generated.ReadReplyCodec,
@@ -175,10 +188,12 @@ function plain(message: unknown, text = true): unknown {
     return text ? Buffer.from(message).toString("latin1") : message;
   if (Array.isArray(message)) return message.map((item) => plain(item, text));
   if (typeof message !== "object" || message === null) return message;
-  const fields = Object.entries(message).map(([name, field]) => [
-    name.replaceAll(/[A-Z]/g, (letter) => `_${letter.toLowerCase()}`),
-    plain(field, text),
-  ]);
+  const fields = Object.entries(message)
+    .filter(([name]) => name !== "encoded")
+    .map(([name, field]) => [
+      name.replaceAll(/[A-Z]/g, (letter) => `_${letter.toLowerCase()}`),
+      plain(field, text),
+    ]);
   return Object.fromEntries(fields);
 }
 
@@ -219,7 +234,7 @@ describe.each(Object.entries({ ...requests, ...replies }))("%s", (name, codecs) 
   test("may have unknown fields unless it is a write or a read", () => {
     const text = `${name}: the request has unknown field 127, wire type 0`;
     expect(getDecodeError(ours, unknownField)).toBe(
-      ["WriteRequest", "ReadRequest"].includes(name) ? text : null,
+      ["WriteRequest", "WriteBatchRequest", "ReadRequest"].includes(name) ? text : null,
     );
   });
 });

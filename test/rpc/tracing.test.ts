@@ -166,6 +166,25 @@ test("the Clerk and the cluster's nodes create spans", async () => {
   await cluster.close();
 });
 
+test("each call of a batch has a span in its caller's trace", async () => {
+  const cluster = await startTestCluster({ nodes: 1 });
+  const clerk = cluster.clerk();
+  const call = (key: string) =>
+    trace.getTracer("test").startActiveSpan(key, async (span) => {
+      await clerk.put(key, "1");
+      await clerk.get(key);
+      return span.spanContext().traceId;
+    });
+  const traceIds = await Promise.all(["a", "b", "c", "d"].map(call));
+  await spansOf("KeyValue/WriteBatch");
+  await cluster.close();
+  const clientSpans = spans.getFinishedSpans().filter(({ kind }) => kind === SpanKind.CLIENT);
+  for (const traceId of traceIds) {
+    const own = clientSpans.filter((span) => span.spanContext().traceId === traceId);
+    expect(own.map(({ name }) => name)).toEqual(["KeyValue/Write", "KeyValue/Read"]);
+  }
+});
+
 test("without a tracer provider, channels and services are returned unwrapped", () => {
   trace.disable();
   const channel = openChannel(1);

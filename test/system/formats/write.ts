@@ -69,8 +69,8 @@ async function writeRound(cluster: InProcessCluster, clerk: Clerk, round: string
   await keys.put(Uint8Array.of(0, 255), Uint8Array.of(255, 0, 10));
   await keys.put("empty", "");
   await keys.add("counter", -42);
-  await keys.put("deleted/1", "1");
-  await keys.put("deleted/2", "2");
+  // The first write is sent alone, and the others as a batch.
+  await Promise.all(["deleted/1", "deleted/2", "batched"].map((name) => keys.put(name, "1")));
   await keys.deleteRange({ prefix: "deleted/" });
   await keys.put("expiring", "in a day", { ttlMs: dayMs });
   await keys.put("expired", "at once", { ttlMs: 1 });
@@ -295,7 +295,7 @@ async function writeClientCapture(): Promise<void> {
   const clerk = new Clerk([address], { ...patient, discover: false });
   const { revision } = await clerk.put("text", "one");
   await clerk.append("text", ", two");
-  await clerk.add("counter", 7);
+  await Promise.all([1, 2, 4].map((amount) => clerk.add("counter", amount)));
   await clerk.get("text");
   await clerk.getEntry("text", { revision });
   await clerk.transaction().check("text", revision).put("text", "wrong").commit();

@@ -59,9 +59,10 @@ it("a leader with a full disk transfers leadership; reads still work when all di
   expect(failure.message).toMatch(/the disk of node \d is nearly full: .*diskReserveBytes/);
   expect(await clerk.get("x")).toBe("2");
 
-  const writing = clerk.put("x", "4");
+  expect(failure).toMatchObject({ code: "STORE_FULL", mayHaveHappened: false });
+
   await rm(getBallastPath(first));
-  await writing;
+  await eventually("a write to succeed", () => clerk.put("x", "4").catch(() => false));
   expect(await clerk.get("x")).toBe("4");
   expect(await cluster.leader()).toBe(first);
   expect(cluster.unexpectedExits).toEqual([]);

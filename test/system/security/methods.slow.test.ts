@@ -100,6 +100,10 @@ function createRequest(name: string, keyScope: "own" | "foreign"): object {
   switch (name) {
     case "KeyValue.Write":
       return { operations: [{ key }] };
+    case "KeyValue.WriteBatch": {
+      const session = { client_id: randomBytes(16), request_id: 1, first_unfinished: 1 };
+      return { writes: [{ ...session, operations: [{ key }] }] };
+    }
     case "KeyValue.Read":
       return { reads: [{ key }] };
     case "KeyValue.Watch":

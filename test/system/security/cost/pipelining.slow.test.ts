@@ -45,6 +45,20 @@ test("large writes are checked and applied in separate ticks", async () => {
   expect(tickWork).toBeLessThan(45_000);
 });
 
+test("large batches are checked and applied in separate ticks", async () => {
+  const send = await start();
+  const client_id = Buffer.alloc(16, 1);
+  await send(KeyValueMethods.OpenSession, { client_id });
+  const operations = Array.from({ length: 8 }, () => ({ key }));
+  const writes = Array.from({ length: 1024 }, (_, at) => ({
+    client_id,
+    request_id: at + 1,
+    first_unfinished: 1,
+    operations,
+  }));
+  expect(await send(KeyValueMethods.WriteBatch, { writes })).toBeLessThan(45_000);
+});
+
 test.each([
   ["Read", { reads: Array.from({ length: 1024 }, () => ({ key })) }, 5_000],
   [
