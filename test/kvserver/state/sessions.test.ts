@@ -359,8 +359,11 @@ class Model {
     session.first = floor;
     if (id < floor) return finished;
     const known = session.results.get(id);
-    if (known === undefined) session.results.set(id, result);
-    return known ?? null;
+    if (known !== undefined) return known;
+    if (id < session.last) return expired;
+    session.last = id;
+    session.results.set(id, result);
+    return null;
   }
 
   #create(name: string, session: ModelSession): void {
