@@ -20,6 +20,7 @@ import type { NodeKind } from "../nodeKind.js";
 import type { SimCluster } from "../simCluster.js";
 import { toHostName, port, SimTcp } from "../sockets/simTcp.js";
 import { VirtualNode } from "../sockets/virtualNode.js";
+import { VirtualTicks } from "../sockets/virtualTicks.js";
 import { AccessWork, ordinaryUser, watchedUser } from "./accessWork.js";
 import { EtcdClient } from "./etcdClient.js";
 import { EtcdWork } from "./etcdWork.js";
@@ -58,6 +59,7 @@ export class Servers implements NodeKind<SimServer> {
   readonly clientEndpoints: readonly number[];
   readonly #cluster: ServerCluster;
   readonly #context: ServerContext;
+  readonly #ticks: VirtualTicks;
   readonly #recorder: HistoryRecorder;
   readonly #etcd: readonly EtcdWork[];
   readonly v1Clients: readonly V1Client[];
@@ -72,7 +74,7 @@ export class Servers implements NodeKind<SimServer> {
   #failure: Error | null = null;
 
   readonly asyncHooks = {
-    flush: (): boolean => this.#context.sockets?.settle() ?? false,
+    flush: (): boolean => this.#ticks.settle(),
     check: (): void => {
       for (const server of this.#touched) this.#cluster.invariants.afterStep(server);
       this.#touched.clear();
@@ -89,6 +91,7 @@ export class Servers implements NodeKind<SimServer> {
     const endpoints = firstClient + tuning.client.clients + (hasUsers ? 1 : 0);
     const tcp = links && new SimTcp(clock, network, prng.fork(), endpoints, links);
     const sockets = tcp && new VirtualNode(clock, tcp, prng.fork());
+    this.#ticks = sockets ?? new VirtualTicks();
     this.#slowestLink = tcp?.getSlowestRate(endpoints) ?? Infinity;
     this.#recorder = new HistoryRecorder({ now: () => clock.now });
     const context: ServerContext = {
@@ -191,6 +194,7 @@ export class Servers implements NodeKind<SimServer> {
       responded: this.clients.reduce((sum, { completed: responded }) => sum + responded, 0),
       locked: this.#context.referee.acquisitions,
       etcdCalls: this.#etcd.reduce((sum, { client }) => sum + client.completed, 0),
+      ...this.#context.calls.counts,
       ...this.#context.forwarded.counts,
     };
   }
@@ -201,7 +205,7 @@ export class Servers implements NodeKind<SimServer> {
   }
 
   setUp(): void {
-    this.#context.sockets?.install();
+    this.#ticks.install();
   }
 
   async tearDown(): Promise<void> {
@@ -212,7 +216,7 @@ export class Servers implements NodeKind<SimServer> {
     while (open.size > 0 && this.#cluster.clock.step(Infinity)) await settle();
     // Let the clients finish before the real timers and sockets are restored.
     await settle();
-    this.#context.sockets?.uninstall();
+    this.#ticks.uninstall();
   }
 
   startLoad(): void {
@@ -245,8 +249,9 @@ export class Servers implements NodeKind<SimServer> {
     this.checkClients();
   }
 
-  /** Checks that the clients' history is linearizable. */
+  /** Checks that the clients' history is linearizable, and that each Clerk's writes kept their order. */
   checkClients(): void {
+    for (const { bursts } of this.clients) bursts.check(this.#changes);
     checkTransactions(this.#changes, this.#context.calls.calls);
     checkExclusion(fencedSpans(this.#context.referee.writes));
     const verdict = checkHistory(this.#recorder.operations());

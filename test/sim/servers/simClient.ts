@@ -16,6 +16,7 @@ import type { LoggedChange } from "../../support/linearizability/revisions/chang
 import type { Prng } from "../../support/prng.js";
 import { toHostName, port, type SimProcess } from "../sockets/simTcp.js";
 import { ordinaryUser } from "./accessWork.js";
+import { BurstWork } from "./burstWork.js";
 import { drawLargeBytes, isLargeKey, largeValue, summarizeValue } from "./largeValues.js";
 import { LockWork } from "./lockWork.js";
 import { SimChannel } from "./simChannel.js";
@@ -56,14 +57,18 @@ function isExpectedError(error: ClerkError, { tuning }: ServerContext): boolean 
 /** Probability that an operation is accompanied by a read from an arbitrary node. */
 const nearReadChance = 0.1;
 const maxNearReadAgeMs = 1_000;
+/** Probability that a store operation is a burst of concurrent calls. */
+const burstChance = 0.2;
+const maxGetsPerBurst = 4;
 
 /** Client processes never exit. */
 const inClient = (task: () => void): void => task();
 
-/** A real Clerk that runs random operations sequentially. */
+/** A real Clerk that runs random operations sequentially, and sometimes a burst of them at once. */
 export class SimClient {
   /** Number of operations that received a response. */
   completed = 0;
+  readonly bursts: BurstWork;
   readonly #name: string;
   readonly #principal: UserPrincipal;
   readonly #context: ServerContext;
@@ -118,14 +123,16 @@ export class SimClient {
       ...(sockets === null ? this.#overMessages() : this.#overSockets()),
     });
     this.#store = new StoreWork(this.#name, this.#clerk, prng, tuning.client.keys);
+    this.bursts = new BurstWork(this.#name, this.#clerk, prng, this.#after);
     this.#locks = tuning.client.locks ? this.#lockWork(prng.fork()) : null;
   }
 
+  readonly #after = (ms: number, task: () => void): void =>
+    void this.#context.clock.after(ms, () => this.#process.run(task));
+
   #lockWork(prng: Prng): LockWork {
-    const { clock, referee, failed } = this.#context;
-    const after = (ms: number, task: () => void): void =>
-      void clock.after(ms, () => this.#process.run(task));
-    return new LockWork({ clerk: this.#clerk, prng, referee, after, failed });
+    const { referee, failed } = this.#context;
+    return new LockWork({ clerk: this.#clerk, prng, referee, after: this.#after, failed });
   }
 
   #environment(): ClerkEnvironment {
@@ -219,7 +226,17 @@ export class SimClient {
     if (this.#prng.chance(nearReadChance)) this.#readAnywhere();
     if (!this.#prng.chance(this.#context.tuning.client.storeChance))
       return this.#operate(this.#draw());
+    // Runs with large values have a bandwidth budget, which assumes one operation at a time.
+    if (this.#context.tuning.client.largeChance === 0 && this.#prng.chance(burstChance))
+      return this.#attempt("burst", () => this.#burst());
     return this.#attempt("store", () => this.#store.operate());
+  }
+
+  #burst(): Promise<unknown> {
+    const gets = Array.from({ length: this.#prng.int(0, maxGetsPerBurst) }, () =>
+      this.#operate({ client: this.#name, kind: "get", key: this.#key() }),
+    );
+    return Promise.all([...gets, this.bursts.run()]);
   }
 
   /** Reads from an arbitrary node and records the response, without waiting for it: the node may be down. */
@@ -238,10 +255,8 @@ export class SimClient {
 
   /** Watches all keys from now on, until `close`. */
   watch(): SimWatcher {
-    const { clock, failed } = this.#context;
-    const after = (ms: number, task: () => void): void =>
-      void clock.after(ms, () => this.#process.run(task));
-    const watcher = new SimWatcher(this.#clerk, after, this.#prng.chance(0.5));
+    const { failed } = this.#context;
+    const watcher = new SimWatcher(this.#clerk, this.#after, this.#prng.chance(0.5));
     this.#process.run(() => void watcher.run().catch(failed));
     return watcher;
   }

@@ -29,7 +29,7 @@ export interface ServerContext extends ProcessContext {
   readonly serverAt: (host: string) => SimServer | undefined;
   /** Call after any activity on a server, so that its invariants are checked after the event. */
   readonly touched: (server: SimServer) => void;
-  /** Call after a server applies an entry or a snapshot. */
+  /** Call after a server applies a revision, an entry or a snapshot. */
   readonly applied: (machine: KvStateMachine) => void;
   readonly referee: LockReferee;
   /** Records all client calls to the `KeyValue` service. */
@@ -321,6 +321,7 @@ export class SimServer implements ProcessHost {
   #applied(index: number, machine: KvStateMachine): void {
     const isInstalled = index !== this.#appliedIndex + 1;
     this.#appliedIndex = index;
+    if (machine !== this.#machine) this.#observeCommits(machine);
     this.#machine = machine;
     if (this.#isCorrupt) return;
     this.#context.applied(machine);
@@ -330,6 +331,16 @@ export class SimServer implements ProcessHost {
     } catch (error) {
       this.#context.failed(error as Error);
     }
+  }
+
+  /** A batch has several revisions, and a small history may have dropped the first ones by the end of the entry. */
+  #observeCommits(machine: KvStateMachine): void {
+    const commit = machine.data.commit.bind(machine.data);
+    machine.data.commit = () => {
+      const revision = commit();
+      if (machine === this.#machine && !this.#isCorrupt) this.#context.applied(machine);
+      return revision;
+    };
   }
 
   /** Whether this node believes that some member is low on memory or disk space. */

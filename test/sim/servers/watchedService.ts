@@ -54,7 +54,9 @@ export function watchedService(
 
 function isWriteDone(method: string, reply: unknown): boolean {
   if (method === "PutAppend") return readErr((reply as ServerReply).Err) === Err.ok;
-  return method === "Write" && (reply as KvReply).outcome <= Outcome.comparedFalse;
+  return (
+    ["Write", "WriteBatch"].includes(method) && (reply as KvReply).outcome <= Outcome.comparedFalse
+  );
 }
 
 function isNewestRead(method: string, request: unknown, reply: unknown): boolean {

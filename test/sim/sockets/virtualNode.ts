@@ -5,15 +5,11 @@ import { scheduler } from "../../../rpc/connection/threadScheduler.js";
 import type { Prng } from "../../support/prng.js";
 import type { VirtualClock } from "../../support/virtualClock.js";
 import { toEndpoint, port, type SimProcess, type SimSocket, type SimTcp } from "./simTcp.js";
+import { VirtualTicks } from "./virtualTicks.js";
 import dns from "node:dns";
 
 /** Nonzero, because some code uses a timestamp of 0 to mean "never". */
 const startedAtMs = 1_000;
-
-interface Immediate {
-  readonly process: SimProcess;
-  readonly task: () => void;
-}
 
 /** The handle returned by the virtual `setTimeout`. */
 class VirtualTimer {
@@ -37,8 +33,6 @@ let lookups = 0;
 const real = {
   setTimeout: globalThis.setTimeout,
   clearTimeout: globalThis.clearTimeout,
-  setImmediate: globalThis.setImmediate,
-  nextTick: process.nextTick,
   random: Math.random,
   connect: net.connect,
   createServer: net.createServer,
@@ -48,29 +42,20 @@ const real = {
  * Replaces Node.js timers and sockets during a run, so that the real RPC layer runs in virtual time. Each timer,
  * immediate, tick and socket is owned by the simulated process that ran most recently when it was created.
  */
-export class VirtualNode {
+export class VirtualNode extends VirtualTicks {
   readonly #clock: VirtualClock;
   readonly tcp: SimTcp;
   /** How long DNS takes to resolve the name of each endpoint, if it is slow. */
   readonly lookupMs = new Map<number, number>();
   readonly #prng: Prng;
-  #running: SimProcess | null = null;
-  #immediates: Immediate[] = [];
-  /** Whether `process.nextTick` was called since the last `settle`. */
-  #hasTicked = false;
-
   constructor(clock: VirtualClock, tcp: SimTcp, prng: Prng) {
+    super();
     this.#clock = clock;
     this.tcp = tcp;
     this.#prng = prng;
   }
 
-  /** Makes `process` the current process. */
-  enter(process: SimProcess): void {
-    this.#running = process;
-  }
-
-  install(): void {
+  override install(): void {
     scheduler.resetBudget();
     const setTimer = (task: (...args: unknown[]) => void, ms = 0, ...args: unknown[]) =>
       new VirtualTimer(this.#after(Math.max(1, ms), () => task(...args)));
@@ -80,10 +65,8 @@ export class VirtualNode {
         if (timer instanceof VirtualTimer) timer.cancel();
         else real.clearTimeout(timer as NodeJS.Timeout);
       },
-      setImmediate: (task: () => void) =>
-        void this.#immediates.push({ process: this.#process, task }),
     });
-    process.nextTick = this.#nextTick;
+    super.install();
     Math.random = this.#prng.float;
     performance.now = () => startedAtMs + this.#clock.now;
     Object.assign(net, {
@@ -96,36 +79,15 @@ export class VirtualNode {
     syncBuiltinESMExports();
   }
 
-  uninstall(): void {
+  override uninstall(): void {
     scheduler.resetBudget();
-    const { setTimeout, clearTimeout, setImmediate, random, connect, createServer } = real;
-    Object.assign(globalThis, { setTimeout, clearTimeout, setImmediate });
-    process.nextTick = real.nextTick;
+    const { setTimeout, clearTimeout, random, connect, createServer } = real;
+    Object.assign(globalThis, { setTimeout, clearTimeout });
+    super.uninstall();
     Math.random = random;
     Reflect.deleteProperty(performance, "now");
     Object.assign(net, { connect, createServer });
     syncBuiltinESMExports();
-  }
-
-  /** Runs pending immediates; call after draining ticks and microtasks. Returns whether more work may be pending. */
-  settle(): boolean {
-    // A tick after each message to its main process, Vitest restores the function that it saw before the message.
-    if (process.nextTick !== this.#nextTick) {
-      process.nextTick = this.#nextTick;
-      return true;
-    }
-    if (this.#hasTicked) {
-      this.#hasTicked = false;
-      return true;
-    }
-    const due = this.#immediates;
-    if (due.length === 0) return false;
-    this.#immediates = [];
-    for (const { process, task } of due) {
-      this.#running = process;
-      task();
-    }
-    return true;
   }
 
   /** Lets the real resolver query a simulated DNS server. */
@@ -146,19 +108,9 @@ export class VirtualNode {
     Object.assign(dns.promises, { Resolver });
   }
 
-  readonly #nextTick = (task: (...args: unknown[]) => void, ...args: unknown[]): void => {
-    this.#hasTicked = true;
-    const owner = this.#running;
-    real.nextTick(() => {
-      // Another process may have run since, in the same event.
-      this.#running = owner;
-      task(...args);
-    });
-  };
-
   get #process(): SimProcess {
-    if (this.#running === null) throw new Error("no simulated process is running");
-    return this.#running;
+    if (this.running === null) throw new Error("no simulated process is running");
+    return this.running;
   }
 
   #after(ms: number, task: () => void): () => void {

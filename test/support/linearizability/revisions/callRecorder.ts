@@ -31,6 +31,8 @@ const final: ReadonlySet<Outcome> = new Set([
 
 /** Records the requests of Clerks and the responses. All attempts of a transaction count as one call. */
 export class CallRecorder {
+  /** Number of batches that nodes have replied to. */
+  readonly counts = { writeBatches: 0, getBatches: 0 };
   readonly #clock: OrderedClock;
   readonly #unitsPerMs: number;
   readonly #networkDuplicates: boolean;
@@ -54,15 +56,26 @@ export class CallRecorder {
   }
 
   /** Starts recording the calls from `client` to this node. */
-  record<Node extends Pick<ServerNode, "write" | "read" | "putAppend">>(
+  record<Node extends Pick<ServerNode, "write" | "writeBatch" | "read" | "putAppend">>(
     client: string,
     node: Node,
   ): Node {
     const write = node.write.bind(node);
+    const writeBatch = node.writeBatch.bind(node);
     const read = node.read.bind(node);
     const putAppend = node.putAppend.bind(node);
     node.write = (request, timeoutMs, done) =>
       write(request, timeoutMs, this.#writing(client, request, done));
+    node.writeBatch = (request, timeoutMs, done) => {
+      const ends = request.writes!.map((it) => this.#writing(client, it, () => {}));
+      return writeBatch(request, timeoutMs, (reply, failure) => {
+        if (reply?.outcome === Outcome.ok) {
+          this.counts.writeBatches++;
+          for (const [at, it] of reply.replies.entries()) ends[at]!(it, failure);
+        }
+        done(reply, failure);
+      });
+    };
     node.read = (request, timeoutMs, done) =>
       read(request, timeoutMs, this.#reading(client, request, done));
     node.putAppend = (request, timeoutMs, done) => {
@@ -127,6 +140,7 @@ export class CallRecorder {
   #reading(client: string, sent: Init<ReadRequest>, done: AttemptDone<KvReply>): typeof done {
     const end = this.beginRead(client, roundTrip(readRequestCodec, sent));
     return (reply, failure) => {
+      if (reply !== null && sent.valuesOnly && reply.results.length > 1) this.counts.getBatches++;
       if (reply?.outcome === Outcome.ok) end(reply, reply.ageMs);
       done(reply, failure);
     };
