@@ -64,7 +64,7 @@ export const dataMutants: readonly Mutant[] = [
     name: "TTL dropped before the upgrade",
     breaks: "a C++-compatible cluster accepts a put with a TTL and never expires the key",
     layer,
-    file: "kvserver/state/cpp/opEntries.ts",
+    file: "kvserver/state/log/operationRules.ts",
     from: "return !(lease.length > 0 || ttlMs > 0 || keepValue",
     to: "return !(keepValue",
   },

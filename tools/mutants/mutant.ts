@@ -33,6 +33,7 @@ export interface Mutant extends Edit {
     | "rpc"
     | "http2"
     | "clerk"
+    | "batch"
     | "access";
   /** Additional edits, applied after the first. */
   readonly also?: readonly Edit[];

@@ -1,5 +1,6 @@
 import { accessMutants } from "./accessMutants.js";
 import { attachMutants } from "./attachMutants.js";
+import { batchMutants } from "./batchMutants.js";
 import { clerkMutants } from "./clerkMutants.js";
 import { dataMutants } from "./dataMutants.js";
 import { directoryMutants } from "./directoryMutants.js";
@@ -48,5 +49,6 @@ export const mutants: readonly Mutant[] = [
   ...rpcMutants,
   ...http2Mutants,
   ...clerkMutants,
+  ...batchMutants,
   ...accessMutants,
 ];

@@ -65,7 +65,7 @@ export const requestMutants: readonly Mutant[] = [
     breaks: "the fast path for puts skips the permission check",
     layer,
     file: "kvserver/state/kvStateMachine.ts",
-    from: "(user.isAdmin || user.write.includes({ key: put.key, end: noBytes }))",
+    from: "user.isAdmin || user.write.includes({ key, end: noBytes })",
     to: "true",
   },
   {
@@ -113,8 +113,8 @@ export const requestMutants: readonly Mutant[] = [
     breaks: "a get sees a transaction that is partly applied",
     layer,
     file: "kvserver/requests/localReads.ts",
-    from: "machine.data.at(read.key, revision);",
-    to: "machine.data.newest(read.key);",
+    from: "machine.data.at(key, revision);",
+    to: "machine.data.newest(key);",
   },
   {
     name: "backup of a partly applied entry",

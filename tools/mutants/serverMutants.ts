@@ -212,8 +212,8 @@ export const serverMutants: readonly Mutant[] = [
     to: "if (writer.size + chunk.data.length > transfer.totalSize)",
   },
   {
-    name: "snapshot omits out-of-order requests",
-    breaks: "after a restore, a write that was applied out of order is applied again",
+    name: "snapshot misplaces session outcomes",
+    breaks: "after a restore, a retried write gets the outcome of another one",
     layer,
     file: "kvserver/state/sessions.ts",
     from: "this.#admittedId = record.floor + i;",
@@ -223,9 +223,9 @@ export const serverMutants: readonly Mutant[] = [
     name: "session mutated during a snapshot",
     breaks: "a snapshot in progress includes the results of later requests",
     layer,
-    file: "kvserver/state/sessions.ts",
-    from: "if (window?.epoch === this.#epoch) return window;",
-    to: "if (window !== null) return window;",
+    file: "kvserver/state/sessionTable.ts",
+    from: ".slice(0, this.#outcomeCounts[slot])",
+    to: ".slice()",
   },
   {
     name: "lost synced tail treated as torn",

@@ -129,6 +129,15 @@ const suites: Readonly<Record<Layer, Readonly<Record<SuiteName, readonly string[
     ],
   },
   clerk: { ...servers, rules: ["test/clerk/"] },
+  batch: {
+    seeds: ["test/sim/servers/order.slow.test.ts"],
+    scenarios: [],
+    rules: [
+      "test/clerk/calls/batches.test.ts",
+      "test/clerk/calls/session.test.ts",
+      "test/kvserver/state/sessions.test.ts",
+    ],
+  },
   access: {
     seeds: ["test/kvserver/requests/secrecy.test.ts"],
     scenarios: [
