@@ -136,7 +136,8 @@ export class WriteQueue {
         resolve(result);
       };
       call.wake = () => {
-        call.failures ??= this.#current?.failures;
+        // Share the map, because stopping the current request adds its last failure.
+        if (this.#current) call.failures ??= this.#current.failures ??= new Map();
         settle(call.stopped!);
         if (this.#writeCount === 0) this.#current?.stop(call.stopped!);
       };
@@ -170,6 +171,8 @@ export class WriteQueue {
 
   /** The session for writes that have none yet. */
   get #newestSession(): Session | undefined {
+    // After a migration, one more write in the old session makes the nodes ignore the lost one.
+    if (this.#v1Session?.hasLostWrite) return this.#v1Session;
     const isV1 = this.#view.endpoints.some(
       ({ stub }) => stub.protocolVersion === 1 || stub.rejectsSessions,
     );
@@ -297,6 +300,7 @@ export class WriteQueue {
       return;
     }
     this.#expiries = 0;
+    if (write.session!.isV1) write.session!.hasLostWrite = false;
     settle(reply);
   }
 

@@ -129,6 +129,23 @@ describe("a Clerk with protocol v1 nodes", () => {
     expect(nodes[1]!.requests.map(({ method }) => method)).toEqual(["Get"]);
   });
 
+  it("leaves its client ID only after a write has superseded a lost one", async () => {
+    const { clerk, nodes, clock } = v1Nodes(1);
+    const lost = getFailure(clerk.put("a", "1", { timeoutMs: 100 }));
+    nodes[0]!.only.reply("ErrNoKey");
+    await settled();
+    const { clientId } = nodes[0]!.only;
+    await clock.advance(100);
+    expect(await lost).toMatchObject({ mayHaveHappened: true });
+    Object.assign(nodes[0]!, { protocolVersion: 2, speaks: 2 });
+    for (const value of ["2", "3"]) void clerk.put("a", value);
+    await settled();
+    expect(nodes[0]!.only).toMatchObject({ method: "Write", clientId });
+    nodes[0]!.only.reply("OK");
+    await settled();
+    expect(nodes[0]!.only.method).toBe("OpenSession");
+  });
+
   it("uses sessions again once no v1 node is left", async () => {
     const { clerk, nodes } = v1Nodes(1);
     const first = clerk.put("a", "1");

@@ -111,6 +111,8 @@ describe("a batch of writes", () => {
     await settled();
     expect(getIds(nodes[0]!.only)).toEqual([4, 5]);
     nodes[0]!.only.reply("ErrSessionExpired");
+    await settled();
+    expect(nodes[0]!.open).toEqual([]);
     const expired = { code: "SESSION_EXPIRED", mayHaveHappened: true };
     expect(await Promise.all(puts)).toMatchObject([{ revision: 7 }, expired, expired]);
   });

@@ -106,6 +106,13 @@ describe("opening a session", () => {
     expect((await failure).message).toContain("connection refused");
   });
 
+  it("names a node that hangs in the error of every waiting write", async () => {
+    const { clerk, clock } = knownHarness(1);
+    const failures = ["a", "b"].map((key) => getFailure(clerk.put(key, "1", { timeoutMs: 500 })));
+    await clock.advance(500);
+    for (const { message } of await Promise.all(failures)) expect(message).toContain("node:1: no");
+  });
+
   it("stops when no write waits for the session, and starts again with the next write", async () => {
     const { clerk, nodes, clock } = knownHarness(1);
     nodes[0]!.onRequest = (request) => request.reply("ErrWrongLeader");
@@ -167,6 +174,8 @@ describe("session expiry", () => {
     nodes[0]!.only.fail(RpcStatus.UNAVAILABLE, "connection reset", true);
     await settled();
     nodes[1]!.only.reply("ErrSessionExpired");
+    await settled();
+    expect(nodes[1]!.open).toEqual([]);
     expect(await failure).toMatchObject({ code: "SESSION_EXPIRED", mayHaveHappened: true });
   });
 

@@ -1,5 +1,6 @@
 /** Covers the alerts in docs/alerts.yml that `incidents.test.ts` does not trigger. */
 import { expect, test } from "vitest";
+import { getInternals } from "../../../clerk/clerk.js";
 import { diagnose } from "../../../cluster/admin/diagnosis/diagnosis.js";
 import { knownVersion } from "../../../cluster/node/peerMode.js";
 import { eventually } from "../../support/eventually.js";
@@ -32,7 +33,15 @@ test.skipIf(!hasPromtool)("storage quota, connection limit and a lagging node", 
   await disks[(leader + 1) % 3]!.stall("fdatasync", ".log");
   // Large writes do not block the event loop.
   await clerk.put("large", "x".repeat(70_000));
-  await Promise.all(Array.from({ length: 12_500 }, (_, i) => clerk.put(`key${i}`, "")));
+  // A node's lag is counted in log entries, so these writes must not be batched.
+  const putAlone = (key: Uint8Array) =>
+    getInternals(clerk).calls.run({
+      name: "put",
+      bytes: key.length,
+      isWrite: true,
+      send: (node, timeoutMs, done) => node.write({ operations: [{ key }] }, timeoutMs, done),
+    });
+  await Promise.all(Array.from({ length: 12_500 }, (_, i) => putAlone(Buffer.from(`key${i}`))));
   // A stalled disk also counts as slow.
   const alerts = [
     "MprpcConnectionsFull",
