@@ -2,18 +2,18 @@ import type { MessagePort, Worker } from "node:worker_threads";
 import { chunks } from "./gen/workerScript.cjs";
 import { startThread } from "../lib/startThread.js";
 
-/** A CommonJS loader that decompresses each chunk when it is first required. The file names are for stack traces. */
+/** A CommonJS loader for the chunks. A stack trace shows their lines in the published file. */
 const loader = `
   const { chunks } = require("node:worker_threads").workerData;
   const modules = {};
   function load(name) {
     if (!(name in chunks)) return require(name);
-    if (name in modules) return modules[name].exports;
-    const code = require("node:zlib").gunzipSync(Buffer.from(chunks[name], "base64")).toString();
-    const filename = "mprpc-raft-worker" + name.slice(1);
-    const loaded = {};
-    require("node:vm").compileFunction(code, ["require", "module"], { filename })(load, loaded);
-    return (modules[name] = loaded).exports;
+    if (name in modules) return modules[name];
+    const { code, lineOffset } = chunks[name];
+    const origin = { filename: "mprpc-raft/dist/cjs/embed/gen/workerScript.cjs", lineOffset };
+    const run = require("node:vm").compileFunction(code, ["require", "exports"], origin);
+    run(load, (modules[name] = {}));
+    return modules[name];
   }
   load("./main.js");
 `;

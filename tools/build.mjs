@@ -1,12 +1,14 @@
 // Usage: node tools/build.mjs [STEP...]
 // Without arguments, builds the package into dist/. The steps are listed at the end of this file.
-import { spawn } from "node:child_process";
+import { execFileSync, spawn } from "node:child_process";
 import { once } from "node:events";
 import * as fs from "node:fs";
-import { createRequire } from "node:module";
 import path from "node:path";
-import { gzipSync } from "node:zlib";
-import { build, transform } from "esbuild";
+import commonjs from "@rollup/plugin-commonjs";
+import json from "@rollup/plugin-json";
+import { nodeResolve } from "@rollup/plugin-node-resolve";
+import { build } from "esbuild";
+import { rollup } from "rollup";
 
 const libraries = "clerk cluster config embed kvserver lib proto raft rpc".split(" ");
 /** Invocations of `mprpc-raft gen`. `protos` names files in the proto/ directory of `cwd`. */
@@ -49,6 +51,7 @@ const pbjsSchemas = [
 /** The admin UI and the worker's script become modules, so that a bundled application needs no file of this package. */
 const uiOut = "cluster/admin/gen";
 const workerOut = "embed/gen";
+const workerScript = `${workerOut}/workerScript.cjs`;
 /** The only source file that is copied instead of compiled. */
 const commonJsSource = "rpc/loadOpenTelemetry.cjs";
 
@@ -111,128 +114,74 @@ function copyGenerated(target) {
       fs.cpSync(out, `${target}/${out}`, { recursive: true });
 }
 
-const readManifest = () => JSON.parse(fs.readFileSync("package.json", "utf8"));
-const holdsTypes = (file) => file.endsWith(".d.ts") || fs.statSync(file).isDirectory();
-
+const compiler = "node_modules/typescript/bin/tsc";
 /** The scripts that start a process. */
-const programs = ["cli/main.js", "clerk/main.js", "kvserver/main.js"];
-
-/**
- * Rewrites the imports and exports between chunks, for which esbuild would call a getter at each use. Copies are enough,
- * because chunks have no cycles, and no export is reassigned after its module has loaded.
- */
-function linkWithRequire(chunk) {
-  return chunk
-    .replaceAll(
-      /^import (\{[^}]*\}) from ("\.\/.*");$/gm,
-      (_, names, from) => `const ${names.replaceAll(" as ", ": ")} = require(${from});`,
-    )
-    .replace(
-      /^export (\{[^}]*\});$/m,
-      (_, names) => `module.exports = ${names.replaceAll(/(\S+) as ([\w$]+)/g, "$2: $1")};`,
-    )
-    .replace(/^export default (?=require_)/m, "module.exports = ")
-    .replaceAll("import.meta.url", 'require("node:url").pathToFileURL(__filename).href');
-}
+const programs = ["cli/main", "clerk/main", "kvserver/main"];
 
 /**
  * Bundles into CommonJS chunks, so that a program loads only the code that it uses: V8 scans all the text of a file,
- * and a file per module is slower still. esbuild can split only ES modules, so each chunk is converted afterwards.
- * Returns the code by file name, and the input files.
+ * and a file per module is slower still.
  */
 async function buildChunks(options) {
-  const common = { platform: "node", target: "es2023", logLevel: "warning" };
-  const { outputFiles, metafile } = await build({
-    ...common,
+  const bundle = await rollup({
     ...options,
-    bundle: true,
-    splitting: true,
-    format: "esm",
-    outdir: "build",
-    write: false,
-    metafile: true,
+    onLog(level, log, report) {
+      // Modules may import each other, as those of protobufjs do. Any other warning fails the build.
+      if (log.code !== "CIRCULAR_DEPENDENCY") report(level === "warn" ? "error" : level, log);
+    },
   });
-  const chunks = new Map();
-  for (const file of outputFiles) {
-    const { code } = await transform(linkWithRequire(file.text), {
-      ...common,
-      format: "cjs",
-      banner: '"use strict";',
-      define: { externalRequire: "require" },
-      // Names are kept, for stack traces.
-      minifyWhitespace: true,
-      lineLimit: 120,
-      // Jest and `node:vm` support neither `import()` nor `import.meta` in CommonJS.
-      supported: { "dynamic-import": false },
-    });
-    chunks.set(path.basename(file.path), code);
+  const { output } = await bundle.generate({
+    format: "cjs",
+    generatedCode: { preset: "es2015", symbols: false },
+    chunkFileNames: "[name].js",
+    hoistTransitiveImports: false,
+    externalLiveBindings: false,
+    // Jest and `node:vm` don't support `import()` in CommonJS.
+    dynamicImportInCjs: false,
+  });
+  return output;
+}
+
+/** Deletes everything in dist/cjs but the declarations that the entry points refer to. */
+function pruneDeclarations(entryPoints) {
+  const roots = entryPoints.map((name) => `dist/cjs/${name}.d.ts`);
+  const args = [compiler, "--ignoreConfig", "--listFilesOnly", "--module", "nodenext", ...roots];
+  const listed = execFileSync(process.execPath, args, { encoding: "utf8" }).split("\n");
+  const reachable = new Set(listed.map((file) => path.resolve(file.trim())));
+  for (const name of fs.readdirSync("dist/cjs", { recursive: true })) {
+    const file = path.resolve("dist/cjs", name);
+    if (!reachable.has(file) && fs.statSync(file).isFile()) fs.rmSync(file);
   }
-  return { chunks, inputs: Object.keys(metafile.inputs) };
 }
-
-function resolveExternals(bundler) {
-  // A client does not load the worker's script, and the package has only one copy of it.
-  bundler.onResolve({ filter: /workerScript\.cjs$/ }, () => ({
-    path: `../${workerOut}/workerScript.cjs`,
-    external: true,
-  }));
-  // ncc and Bun ignore the "module" condition and bundle dist/cjs. They accept a missing package only in a try block.
-  const filter = new RegExp(`^(${Object.keys(readManifest().peerDependencies).join("|")})(/|$)`);
-  bundler.onResolve({ filter, namespace: "file" }, (request) => ({
-    path: request.path,
-    namespace: "optional",
-  }));
-  bundler.onLoad({ filter, namespace: "optional" }, (request) => ({
-    contents: `try { module.exports = require("${request.path}"); } catch (error) { throw error; }`,
-  }));
-}
-
-const toChunkName = (file) => file.replace(/\.js$/, "").replaceAll("/", "-");
 
 /**
- * Builds dist/cjs, which Node.js and Jest load for both `import` and `require`, so that `instanceof ClerkError` holds
- * in a program that mixes them. Bundlers use the ES modules in dist instead, through the "module" export condition.
+ * Bundles the compiled modules in dist, which are not published, into dist/cjs. Every runtime and bundler loads these
+ * files for both `import` and `require`, so `instanceof ClerkError` holds in a program that mixes them.
  */
 async function buildEntryPoints() {
-  const entryPoints = Object.values(readManifest().exports);
-  const files = entryPoints.map(({ module }) => path.posix.relative("dist", module));
-  const { chunks } = await buildChunks({
-    entryPoints: [...files, ...programs].map((file) => ({
-      in: `./${file}`,
-      out: toChunkName(file),
-    })),
-    packages: "external",
-    plugins: [{ name: "externals", setup: resolveExternals }],
-    // In an ES module, esbuild would replace `require` with a wrapper that other bundlers can't follow.
-    define: { require: "externalRequire" },
+  const { exports } = JSON.parse(fs.readFileSync("package.json", "utf8"));
+  const entryPoints = Object.values(exports).map((file) =>
+    file.slice("./dist/cjs/".length, -".js".length),
+  );
+  copyGenerated("dist/cjs");
+  pruneDeclarations(entryPoints);
+
+  const names = [...entryPoints, ...programs];
+  const chunks = await buildChunks({
+    input: Object.fromEntries(names.map((name) => [name, `./dist/${name}.js`])),
+    external: (id) => id.endsWith(".cjs") || !(id.startsWith(".") || path.isAbsolute(id)),
+    treeshake: { moduleSideEffects: ["reflect-metadata"] },
   });
-  fs.rmSync("dist/cjs", { recursive: true, force: true });
-  fs.mkdirSync("dist/cjs");
-  fs.writeFileSync("dist/cjs/package.json", '{ "type": "commonjs" }\n');
-  for (const [name, code] of chunks) fs.writeFileSync(`dist/cjs/${name}`, code);
-  for (const file of programs) {
+  for (const { fileName, code } of chunks) writeFile(`dist/cjs/${fileName}`, code);
+  for (const file of [commonJsSource, workerScript]) fs.cpSync(file, `dist/cjs/${file}`);
+  writeFile("dist/cjs/package.json", '{ "type": "commonjs" }');
+  for (const name of programs) {
     const lines = [
       "#!/usr/bin/env node",
       'import { createRequire } from "node:module";',
-      `createRequire(import.meta.url)("../cjs/${toChunkName(file)}.js");`,
+      `createRequire(import.meta.url)("../cjs/${name}.js");`,
     ];
-    fs.writeFileSync(`dist/${file}`, `${lines.join("\n")}\n`);
-  }
-
-  // Copy the declarations into dist/cjs, where package.json makes TypeScript treat them as CommonJS.
-  for (const folder of libraries)
-    fs.cpSync(`dist/${folder}`, `dist/cjs/${folder}`, { recursive: true, filter: holdsTypes });
-
-  // List the exports explicitly, because Node.js detects CommonJS named exports by static analysis.
-  for (const file of files) {
-    const chunk = `${toChunkName(file)}.js`;
-    const names = Object.keys(createRequire(import.meta.url)(path.resolve("dist/cjs", chunk)));
-    const lines = [
-      '"use strict";',
-      `const entryPoint = require("${path.posix.relative(path.dirname(file), chunk)}");`,
-      ...names.map((name) => `exports.${name} = entryPoint.${name};`),
-    ];
-    fs.writeFileSync(`dist/cjs/${file}`, `${lines.join("\n")}\n`);
+    writeFile(`dist/${name}.js`, lines.join("\n"));
   }
 }
 
@@ -240,12 +189,19 @@ function readLicense(name) {
   return `${name}\n\n${fs.readFileSync(`node_modules/${name}/LICENSE`, "utf8")}`;
 }
 
+function writeFile(file, text) {
+  fs.mkdirSync(path.dirname(file), { recursive: true });
+  fs.writeFileSync(file, `${text.trimEnd()}\n`);
+}
+
 /** Writes a module and its declarations. */
 function writeModule(file, code, declarations) {
-  fs.mkdirSync(path.dirname(file), { recursive: true });
-  fs.writeFileSync(file, `${code}\n`);
-  fs.writeFileSync(file.replace(/\.(c?)js$/, ".d.$1ts"), `${declarations}\n`);
+  writeFile(file, code);
+  writeFile(file.replace(/\.(c?)js$/, ".d.$1ts"), declarations);
 }
+
+/** Returns a template literal, which keeps the lines of `text`. */
+const quote = (text) => `\`${text.replaceAll(/\\|`|\$\{/g, "\\$&")}\``;
 
 async function buildUi() {
   const { outputFiles } = await build({
@@ -253,7 +209,6 @@ async function buildUi() {
     outdir: uiOut,
     write: false,
     bundle: true,
-    minify: true,
     format: "esm",
     target: "es2022",
     jsx: "automatic",
@@ -263,9 +218,10 @@ async function buildUi() {
   });
   const assets = { "licenses.txt": readLicense("preact") };
   for (const file of outputFiles) assets[path.basename(file.path)] = file.text;
+  const entries = Object.entries(assets).map(([name, text]) => `"${name}": ${quote(text)},\n`);
   writeModule(
     `${uiOut}/uiAssets.js`,
-    `export const uiAssets = ${JSON.stringify(assets)};`,
+    `export const uiAssets = {\n${entries.join("")}};`,
     "export declare const uiAssets: Readonly<Record<string, string>>;",
   );
 }
@@ -274,27 +230,32 @@ async function buildUi() {
 const licensesFile = "dist/licenses.txt";
 
 /**
- * Builds the chunks for embed/spawnWorker.ts, which require only each other and built-in modules. The lines in a stack
- * trace are those of the files in build/mprpc-raft-worker. Returns the names of the packages in the chunks.
+ * Builds the chunks for embed/spawnWorker.ts, which require only each other and built-in modules. Returns the names of
+ * the packages in them.
  */
 async function buildWorker() {
-  const outdir = "build/mprpc-raft-worker";
-  const { chunks, inputs } = await buildChunks({ entryPoints: ["embed/worker/main.ts"] });
-  const names = inputs.flatMap((file) => /node_modules\/((@[^/]+\/)?[^/]+)/.exec(file)?.[1] ?? []);
+  fs.mkdirSync(workerOut, { recursive: true });
+  await transpile(libraries);
+  copyGenerated("build");
+  const chunks = await buildChunks({
+    input: "build/embed/worker/main.js",
+    preserveEntrySignatures: false,
+    plugins: [nodeResolve({ preferBuiltins: true }), commonjs(), json()],
+  });
+  const names = chunks
+    .flatMap((chunk) => chunk.moduleIds.map((file) => file.replaceAll(path.sep, "/")))
+    .flatMap((file) => /.*node_modules\/((@[^/]+\/)?[^/]+)/.exec(file)?.[1] ?? []);
   const packages = [...new Set(names), "preact"].sort();
-  fs.rmSync(outdir, { recursive: true, force: true });
-  fs.mkdirSync(outdir, { recursive: true });
-  const compressed = {};
-  for (const [name, code] of chunks) {
-    fs.writeFileSync(`${outdir}/${name}`, code);
-    // Compression saves two thirds of the size, and hides the text from bundlers that substitute `process.env.NAME`.
-    compressed[`./${name}`] = gzipSync(code).toString("base64");
+  let script = `/*! Contains ${packages.join(", ")}. Their licenses are in mprpc-raft/${licensesFile}. */\n`;
+  script += "exports.chunks = {";
+  for (const { fileName, code } of chunks) {
+    const lineOffset = script.split("\n").length;
+    script += `\n"./${fileName}": { lineOffset: ${lineOffset}, code: ${quote(code)} },`;
   }
   writeModule(
-    `${workerOut}/workerScript.cjs`,
-    `/*! Contains ${packages.join(", ")}. Their licenses are in mprpc-raft/${licensesFile}. */\n` +
-      `exports.chunks = ${JSON.stringify(compressed)};`,
-    "export declare const chunks: Readonly<Record<string, string>>;",
+    workerScript,
+    `${script}\n};`,
+    "export declare const chunks: Readonly<Record<string, { lineOffset: number; code: string }>>;",
   );
   return packages;
 }
@@ -305,7 +266,7 @@ async function buildPackage() {
   const bundledPackages = await buildWorker();
   // The output of a deleted source file would otherwise be published.
   fs.rmSync("dist", { recursive: true, force: true });
-  await runNode("node_modules/typescript/bin/tsc", ["-p", "tsconfig.build.json"]);
+  await runNode(compiler, ["-p", "tsconfig.build.json"]);
   copyGenerated("dist");
   fs.cpSync(commonJsSource, `dist/${commonJsSource}`);
   // Restore the executable bit after a clean build; npm sets it only on the first `npx mprpc-raft`.
@@ -337,7 +298,6 @@ function checkFresh() {
 const steps = {
   package: buildPackage,
   gen: generate,
-  cjs: buildEntryPoints,
   ui: buildUi,
   worker: buildWorker,
   tools: buildTools,

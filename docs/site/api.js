@@ -11,12 +11,10 @@ import { rpcTable } from "../../dist/rpc/options.js";
 const manifest = JSON.parse(fs.readFileSync("package.json", "utf8"));
 /** Import specifiers by declaration file. */
 const entryPoints = new Map(
-  Object.entries(manifest.exports)
-    .filter(([, target]) => target.module !== undefined)
-    .map(([name, { module }]) => [
-      path.resolve(module.replace(/\.js$/, ".d.ts")),
-      path.posix.join(manifest.name, name),
-    ]),
+  Object.entries(manifest.exports).map(([name, file]) => [
+    path.resolve(file.replace(/\.js$/, ".d.ts")),
+    path.posix.join(manifest.name, name),
+  ]),
 );
 
 const isClerk = (file) => Number(entryPoints.get(file).endsWith("/clerk"));

@@ -8,7 +8,7 @@ import { waitTimeoutMs } from "../../support/eventually.js";
 import { freePorts } from "../../support/freePorts.js";
 import { hasTool } from "../../support/tools.js";
 import { execute } from "../../support/subprocess.js";
-import { installed } from "./installed.js";
+import { installed, requireBanner } from "./installed.js";
 
 /** Verifies that the CLI and generated code work in a project that has installed only this package. */
 
@@ -215,7 +215,8 @@ describe("an embedded node", () => {
       (async () => { ${body} console.log(result); })();`;
       const outfile = path.join(dir, "out", format === "cjs" ? "app.cjs" : "app.mjs");
       const options = { stdin: { contents, resolveDir: dir }, outfile, format, bundle: true };
-      await build({ ...options, platform: "node", logLevel: "error" });
+      const banner = format === "esm" ? requireBanner : {};
+      await build({ ...options, banner, platform: "node", logLevel: "error" });
       expect((await execute(process.execPath, [outfile], { cwd: dir })).stdout).toBe("1,true\n");
       await build({ ...options, platform: "node", external: ["mprpc-raft"] });
       expect((await execute(process.execPath, [outfile], { cwd: dir })).stdout).toBe("1,true\n");

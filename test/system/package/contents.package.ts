@@ -1,6 +1,7 @@
 /** Checks what the tarball contains, and that it works on each runtime. */
 import { existsSync, readFileSync, writeFileSync } from "node:fs";
 import path from "node:path";
+import { transformSync } from "esbuild";
 import { expect, test } from "vitest";
 import { command as docs } from "../../../cli/docs.js";
 import { execute } from "../../support/subprocess.js";
@@ -15,9 +16,32 @@ test("the package is small, and has no tests, tools or sources that the docs don
     /^(\w+\.md|LICENSE|package\.json|nodes\.conf|proto\/\w+\.proto|(dist|docs|examples)\/.*)$/;
   const others = installed.files.filter((file) => !expected.test(file));
   expect(others.sort()).toEqual(["cluster/admin/apiTypes.ts", "test/README.md"]);
-  const unwanted = /^(dist\/tools|dist\/test|docs\/site)\/|\.map$|\.test\.|node_modules/;
+  const unwanted = /^(dist\/tools|dist\/test|docs\/(site|evidence))\/|\.map$|\.test\.|node_modules/;
   expect(installed.files.filter((file) => unwanted.test(file))).toEqual([]);
   expect(installed.unpackedBytes).toBeLessThan(10_000_000);
+});
+
+test("every tool resolves an entry point to the same file", () => {
+  const { exports } = JSON.parse(read("package.json")) as { exports: object };
+  for (const target of Object.values(exports)) expect(target).toBeTypeOf("string");
+});
+
+test.each([
+  ["gzip in base64", /H4sIA/],
+  ["a line break inside a string", /\\\n/],
+  ["a reference to a source map", /^\/\/# sourceMappingURL=/m],
+  ["minified statements", /(;(const|let|return) \S.*){2}/],
+])("no script contains %s", (_, pattern) => {
+  const scripts = installed.files.filter((file) => /\.c?js$/.test(file));
+  expect(scripts.filter((file) => pattern.test(read(file)))).toEqual([]);
+});
+
+test("a stack trace of the worker names a line of a published file", async () => {
+  const program = `require("mprpc-raft").startNode({ dataDir: "package.json/data" }).catch(console.log)`;
+  const { stdout } = await execute(process.execPath, ["-e", program], { cwd: installed.project });
+  const [, file, line, column] = /mprpc-raft\/(\S+workerScript\.cjs):(\d+):(\d+)/.exec(stdout)!;
+  const text = read(file!).split("\n")[Number(line) - 1]!;
+  expect(text.slice(Number(column) - 1)).toMatch(/^new \w*Error\(/);
 });
 
 test("the package has no script that npm would run or warn about at installation", () => {
@@ -33,12 +57,13 @@ test("the package has the licenses of the code that it bundles", () => {
   for (const name of ["long", "preact", "prom-client", "protobufjs"]) expect(lines).toContain(name);
 });
 
-test("the pages for users link only to files in the package", () => {
+test("the pages for users link only to files in the package, and to the evidence", () => {
   const forContributors = ["CONTRIBUTING.md", "test/README.md"];
   const missing = installed.files
     .filter((file) => file.endsWith(".md") && !forContributors.includes(file))
     .flatMap((page) =>
       [...read(page).matchAll(/\]\(([^)#:\s]+)(?:#[^)]*)?\)/g)]
+        .filter(([, link]) => !link!.includes("evidence/"))
         .filter(([, link]) => !existsSync(path.join(packageDir, path.dirname(page), link!)))
         .map(([, link]) => `${page}: ${link}`),
     );
@@ -46,9 +71,11 @@ test("the pages for users link only to files in the package", () => {
 });
 
 test("messages cite the docs as commands that work, and not as paths", async () => {
-  // The chunks have no comments, and continue long strings with a backslash.
-  const chunks = installed.files.filter((file) => /^dist\/cjs\/[^/]+\.js$/.test(file));
-  const code = chunks.map(read).join("\n").replaceAll("\\\n", "");
+  // Comments may cite paths, so remove them.
+  const code = installed.files
+    .filter((file) => /^dist\/cjs\/.*\.js$/.test(file))
+    .map((file) => transformSync(read(file), { minifyWhitespace: true }).code)
+    .join("\n");
   expect(code.match(/.{0,40}\b(docs|deploy|examples)\/[\w/-]+\.\w+/g)).toBeNull();
   const texts = installed.files.filter((file) =>
     /^(examples\/deploy|docs)\/.*\.(ya?ml|sh|json)$/.test(file),
@@ -62,9 +89,7 @@ test("messages cite the docs as commands that work, and not as paths", async () 
 test("nothing tells the reader to run npx with the name of another package", () => {
   // Outside a project, `npx mprpc` would download the package named mprpc.
   const pattern = /\b(npx|npm exec|bunx|dlx)\s+(-\S*\s+)*mprpc(?!-raft)/;
-  expect(installed.files.filter((file) => pattern.test(read(file).replaceAll("\\\n", "")))).toEqual(
-    [],
-  );
+  expect(installed.files.filter((file) => pattern.test(read(file)))).toEqual([]);
 });
 
 test.runIf(hasTool("publint"))("publint reports no warnings", async () => {

@@ -14,7 +14,6 @@ const exemptPages: Record<string, string> = {
 const inContainers = "run in containers by test:ecosystem";
 const exemptBlocks: Record<string, Record<string, string>> = {
   "README.md": { "npm ci": "for a clone of the repository" },
-  "docs/evidence/performance.md": { "benchmark put": "run by the benchmark that writes the page" },
   "docs/reference/interop.md": {
     "--new-cluster": "part of a procedure that needs the C++ original",
     singleNode: "needs the C++ original",

@@ -19,3 +19,8 @@ export async function startServer(): Promise<string> {
   await new Subprocess([mprpc, ...args], { cwd }).prints("leader");
   return `127.0.0.1:${port}`;
 }
+
+/** The esbuild banner that an ES module needs if it includes a CommonJS package. */
+export const requireBanner = {
+  js: 'import { createRequire } from "node:module"; const require = createRequire(import.meta.url);',
+};

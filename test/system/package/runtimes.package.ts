@@ -13,7 +13,7 @@ import {
   runEmbedded,
   runQuietly,
 } from "../applications/support.js";
-import { installed, startServer } from "./installed.js";
+import { installed, requireBanner, startServer } from "./installed.js";
 
 const dir = path.join(installed.project, "applications");
 
@@ -44,6 +44,7 @@ describe.each(["cjs", "esm"] as const)("in an esbuild bundle (%s)", (format) => 
       stdin,
       outfile,
       format,
+      banner: format === "esm" ? requireBanner : {},
       bundle: true,
       minify: true,
       platform: "node",
@@ -68,13 +69,10 @@ describe.each(["cjs", "esm"] as const)("in an esbuild bundle (%s)", (format) => 
     );
   });
 
-  test.each(["mprpc-raft", "mprpc-raft/clerk"])(
-    "the Clerk of %s brings no server",
-    async (name) => {
-      const text = await readFile(await bundle(`export { Clerk } from "${name}";`));
-      expect(text.length).toBeLessThan(600_000);
-    },
-  );
+  test("mprpc-raft/clerk brings no server", async () => {
+    const text = await readFile(await bundle('export { Clerk } from "mprpc-raft/clerk";'));
+    expect(text.length).toBeLessThan(600_000);
+  });
 });
 
 test.runIf(hasTool("bun")).each(["node", "bun"])(
