@@ -39,6 +39,7 @@ import { fetchStatus } from "./fetchStatus.js";
 import { Updates } from "./updates.js";
 import { View } from "./view.js";
 import { inBackground } from "../lib/background.js";
+import { queueMicrotask } from "../lib/timers.js";
 import type { ViewConfig } from "./clusterView.js";
 import type { Clock } from "./clock.js";
 

@@ -1,3 +1,5 @@
+import { clearTimeout, dateNow, setTimeout } from "../lib/timers.js";
+
 /** The wall clock of schedules and delayed jobs. Timeouts, leases and TTLs don't use it. */
 export interface Clock {
   /** Returns the time in milliseconds since the Unix epoch. */
@@ -7,7 +9,7 @@ export interface Clock {
 }
 
 export const systemClock: Clock = {
-  now: () => Date.now(),
+  now: () => dateNow(),
   setTimer(ms, task) {
     const timer = setTimeout(task, ms);
     return () => clearTimeout(timer);

@@ -4,6 +4,7 @@ import { RpcStatus } from "../rpc/status.js";
 import type { AttemptFailure, ServerNode, ServerStatus } from "./serverNode.js";
 import { V1Stub } from "./cpp/v1Stub.js";
 import { Outcome } from "../proto/keyValue.js";
+import { dateNow } from "../lib/timers.js";
 
 /** Fetches one node's status; see `StatusOptions`. Never rejects. */
 export async function fetchStatus(
@@ -11,7 +12,7 @@ export async function fetchStatus(
   timeoutMs: number,
   probe: boolean,
 ): Promise<Omit<NodeStatus, "id">> {
-  const sentMs = Date.now();
+  const sentMs = dateNow();
   const [status, failure] =
     node.protocolVersion === 1
       ? [null, null]

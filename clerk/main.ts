@@ -10,6 +10,7 @@ import {
 } from "../cli/commandLine.js";
 import { loadSecurity } from "../cli/openClerk.js";
 import { Clerk } from "./clerk.js";
+import { performance } from "../lib/timers.js";
 
 const description = `Tests a cluster: puts a value, gets it back and compares the two, in a loop.
 It works with nodes of this project and of the C++ original.`;

@@ -15,6 +15,7 @@ import type { ServerStatus } from "../proto/nodeStatus.js";
 import type { MethodDescriptor } from "../rpc/service.js";
 import { RpcStatus } from "../rpc/status.js";
 import type { RpcChannel } from "../rpc/index.js";
+import { queueMicrotask } from "../lib/timers.js";
 
 /** A node's protocol version; 0 until the first reply on each connection. */
 export type ProtocolVersion = 0 | 1 | 2;

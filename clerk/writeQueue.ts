@@ -1,6 +1,7 @@
 import { captureContext, inBackground } from "../lib/background.js";
 import { KiB } from "../lib/bytes.js";
 import { LinkedList } from "../lib/linkedList.js";
+import { nextTick } from "../lib/timers.js";
 import {
   Outcome,
   type KvReply,
@@ -203,7 +204,7 @@ export class WriteQueue {
       // Halving isolates the write for which a batch was rejected or cut short.
       limit = isComplete ? Math.min(2 * limit, maxWrites) : Math.ceil(batch.length / 2);
       // Let the callers continue first, so that their next writes join the next batch.
-      await new Promise((resolve) => process.nextTick(resolve));
+      await new Promise((resolve) => nextTick(resolve));
     }
     this.#isDraining = false;
     this.#current = undefined;

@@ -12,6 +12,7 @@ import { NodeChannels } from "../clerk/nodeChannels.js";
 import { clerkDefaults } from "../clerk/options.js";
 import { RaftServerRpcUtil } from "../clerk/raftServerRpcUtil.js";
 import { ConfigError } from "../lib/configError.js";
+import { dateNow } from "../lib/timers.js";
 import { LocalNodeMethods, type mprpc } from "../proto/index.js";
 import { probeTimeoutMs } from "../proto/limits.js";
 import { measureClock, toStatus, type NodeStatus } from "../proto/nodeStatus.js";
@@ -119,7 +120,7 @@ export class LocalClerk extends Clerk {
       .filter((id) => id === (node ?? id));
     if (ids.length === 0) throw invalidArgument(`node ${node} is not a member of the cluster`);
     const fetch = async (id: number): Promise<NodeStatus> => {
-      const [address, sentMs] = [members[id]!, Date.now()];
+      const [address, sentMs] = [members[id]!, dateNow()];
       const reply = await callMethod(
         calls,
         LocalNodeMethods.MemberStatus,

@@ -7,6 +7,7 @@ import { guardLogger, type Logger } from "../lib/logger.js";
 import { StorageError } from "../lib/storageError.js";
 import { checkStoreUser } from "../lib/storeUser.js";
 import { findShortage } from "../lib/shortage.js";
+import { clearInterval, setInterval } from "../lib/timers.js";
 import { LocalNode_Stub, LocalNodeMethods, type mprpc } from "../proto/index.js";
 import type { MprpcChannel } from "../rpc/mprpcChannel.js";
 import { RpcError } from "../rpc/status.js";

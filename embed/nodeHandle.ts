@@ -2,6 +2,7 @@ import { EventEmitter } from "node:events";
 import { ClerkError } from "../clerk/clerkError.js";
 import { setAsyncDispose } from "../lib/asyncDispose.js";
 import { SplitBrainError } from "../lib/splitBrainError.js";
+import { nextTick, queueMicrotask, setImmediate } from "../lib/timers.js";
 import type { NodeStatus } from "../proto/nodeStatus.js";
 import type { NodeRole, SharedNode, Subscriber } from "./sharedNode.js";
 
@@ -232,6 +233,6 @@ export class NodeHandle extends EventEmitter<NodeEvents> {
 
   /** Listeners run on their own stack, so that an exception in one can't affect the node. */
   #emitLater<Name extends keyof NodeEvents>(name: Name, ...args: NodeEvents[Name]): void {
-    if (this.#isOpen) process.nextTick(() => (this as EventEmitter).emit(name, ...args));
+    if (this.#isOpen) nextTick(() => (this as EventEmitter).emit(name, ...args));
   }
 }

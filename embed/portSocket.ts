@@ -3,6 +3,7 @@ import { Duplex } from "node:stream";
 import type { MessagePort } from "node:worker_threads";
 import { MprpcChannel } from "../rpc/mprpcChannel.js";
 import type { RpcOptions } from "../rpc/options.js";
+import { nextTick } from "../lib/timers.js";
 
 /** For both ends of a local connection. The other end can't vanish unnoticed, but it may block for any length of time. */
 export const localRpcOptions: Partial<RpcOptions> = {
@@ -57,7 +58,7 @@ class PortSocket extends Duplex {
       this.push(Buffer.from(bytes));
     });
     port.on("close", () => this.destroy());
-    process.nextTick(() => this.destroyed || this.emit("connect"));
+    nextTick(() => this.destroyed || this.emit("connect"));
   }
 
   override _read(): void {}

@@ -1,7 +1,7 @@
-import { setTimeout as sleep } from "node:timers/promises";
 import type { Clerk } from "../clerk/clerk.js";
 import { inBackground } from "../lib/background.js";
 import { asError } from "../lib/errors.js";
+import { clearTimeout, setImmediate, setTimeout, sleep } from "../lib/timers.js";
 
 /**
  * - "owner": the node runs in this process.
@@ -126,7 +126,7 @@ export abstract class SharedNode {
 
   /** Ends early if the node stops. */
   protected pause(ms: number): Promise<void> {
-    return sleep(ms, undefined, { signal: this.stopping }).catch(() => {});
+    return sleep(ms, this.stopping);
   }
 
   /** If the event loop was blocked, the news of a leader may be waiting behind the timer. */

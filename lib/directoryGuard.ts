@@ -17,6 +17,7 @@ import {
   type StorageFile,
   type StorageFs,
 } from "./storageFs.js";
+import { clearTimeout, performance, setTimeout } from "./timers.js";
 
 /** The interval of the complete check. */
 const checkIntervalMs = 1_000;

@@ -6,6 +6,7 @@ import * as fs from "node:fs";
 import type { Worker } from "node:worker_threads";
 import { MiB } from "./bytes.js";
 import { startThread } from "./startThread.js";
+import { clearTimeout, setTimeout } from "./timers.js";
 
 /** Further files and calls share a thread. A node normally has two to five. */
 const maxThreads = 16;

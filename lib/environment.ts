@@ -1,6 +1,6 @@
 import { randomBytes } from "node:crypto";
-import { performance } from "node:perf_hooks";
 import { tick } from "./tick.js";
+import { clearImmediate, clearTimeout, performance, setImmediate, setTimeout } from "./timers.js";
 
 /** Maximum delay of a Node.js timer. A longer delay fires immediately. */
 export const maxTimerMs = 2 ** 31 - 1;
@@ -33,12 +33,11 @@ export interface ClerkEnvironment extends Environment {
 }
 
 export const realEnvironment: RaftEnvironment & ClerkEnvironment = {
-  // The import is faster than the `performance` global, which is resolved on every access.
   now: () => performance.now(),
   random: () => Math.random(),
   randomBytes,
   setTimer(ms, task) {
-    if (ms === 0) return nextTick(task);
+    if (ms === 0) return runInNextIteration(task);
     const timer = setTimeout(task, ms);
     return Object.assign(() => clearTimeout(timer), {
       setRef: (alive: boolean) => void (alive ? timer.ref() : timer.unref()),
@@ -48,7 +47,7 @@ export const realEnvironment: RaftEnvironment & ClerkEnvironment = {
 };
 
 /** Runs `task` in the next event-loop iteration, avoiding the 1 ms minimum delay of `setTimeout`. */
-function nextTick(task: () => void): Timer {
+function runInNextIteration(task: () => void): Timer {
   const immediate = setImmediate(task);
   return Object.assign(() => clearImmediate(immediate), {
     setRef: (alive: boolean) => void (alive ? immediate.ref() : immediate.unref()),

@@ -1,9 +1,9 @@
 /** The asynchronous file system calls of the storage layer, and the choice of the threads that execute them. */
 import * as fs from "node:fs";
-import { setImmediate } from "node:timers/promises";
 import { isMainThread } from "node:worker_threads";
 import { callInPool, DiskThread } from "./diskThread.js";
 import { codedError } from "./errors.js";
+import { yieldToEventLoop } from "./timers.js";
 
 type FileStats = Pick<fs.Stats, "mode" | "nlink" | "size">;
 
@@ -71,7 +71,7 @@ export async function withBlockingCalls<T>(start: () => Promise<T>): Promise<T> 
 async function callBlocking<T>(name: CallName, args: unknown[]): Promise<T> {
   const value = Reflect.apply(fs[`${name}Sync`], undefined, args) as T;
   // A long recovery must not starve the health checks.
-  return setImmediate(value);
+  return yieldToEventLoop().then(() => value);
 }
 
 /** Executes calls on this thread while that is allowed. A file that stays open then gets a disk thread. */

@@ -6,10 +6,10 @@ import type { ChildProcess } from "node:child_process";
 import { readFileSync } from "node:fs";
 import { freemem, totalmem } from "node:os";
 import { dirname, join } from "node:path";
-import { setTimeout as sleep } from "node:timers/promises";
 import { getErrorCode } from "./errors.js";
 import { callOnPath, Descriptor } from "./fileCalls.js";
 import { findShortage } from "./shortage.js";
+import { setTimeout, sleep } from "./timers.js";
 
 /** Bytes that `unlink` frees per step, which takes 1 to 2 ms. */
 const unlinkStepBytes = 4 * 1024 * 1024;
@@ -204,7 +204,7 @@ async function truncateInSteps(file: Descriptor): Promise<void> {
     if (nlink > 0) return;
     for (let left = size - unlinkStepBytes; left > 0; left -= unlinkStepBytes) {
       await file.call("ftruncate", left);
-      await sleep(unlinkPauseMs, undefined, { ref: false });
+      await new Promise((resolve) => setTimeout(resolve, unlinkPauseMs).unref());
     }
   } catch {
     // Closing the file frees the remaining space.

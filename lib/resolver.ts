@@ -9,6 +9,7 @@ import dns, { type LookupAddress } from "node:dns";
 import { readFileSync } from "node:fs";
 import { isIP, type LookupFunction } from "node:net";
 import { codedError, getErrorCode } from "./errors.js";
+import { clearTimeout, setTimeout } from "./timers.js";
 
 type CreateResolver = (limits: dns.ResolverOptions) => dns.promises.Resolver;
 

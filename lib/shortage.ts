@@ -1,8 +1,8 @@
 /** A shortage is a lack of file descriptors, threads or kernel memory. It says nothing about the data, and usually passes. */
 import { constants } from "node:os";
-import { setTimeout as sleep } from "node:timers/promises";
 import { backoffMs } from "./backoff.js";
 import { isError } from "./errors.js";
+import { sleep } from "./timers.js";
 
 const explanations = {
   EMFILE: "the process has run out of file descriptors, see ulimit -n",

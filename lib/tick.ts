@@ -1,4 +1,5 @@
 import { inBackground } from "./background.js";
+import { nextTick, queueMicrotask, setImmediate } from "./timers.js";
 
 /** Maximum number of tasks per event-loop iteration; the rest are deferred to the next one. */
 export const maxTasksPerTick = 16_384;
@@ -51,7 +52,7 @@ export class Tick {
    */
   flushSoon(task: Task): void {
     if (this.#running) this.flush(task);
-    else process.nextTick(task);
+    else nextTick(task);
   }
 
   /** Runs `task` after this tick's flushes. Work and flushes that it schedules run in the same tick. */
@@ -63,7 +64,7 @@ export class Tick {
   #schedule(soon = false): void {
     if (this.#scheduled) return;
     this.#scheduled = true;
-    if (soon) inBackground(() => process.nextTick(this.#run));
+    if (soon) inBackground(() => nextTick(this.#run));
     else inBackground(() => setImmediate(this.#run));
   }
 

@@ -1,5 +1,6 @@
 /** Plain-object types for the status messages in maintenance.proto. */
 import { mprpc } from "./index.js";
+import { dateNow } from "../lib/timers.js";
 
 type Fields<Message> = {
   readonly [Name in keyof Message]-?: NonNullable<Message[Name]>;
@@ -82,7 +83,7 @@ export function measureClock(
   sentMs: number,
 ): Pick<NodeStatus, "clockOffset"> {
   if (!status?.clockMs) return {};
-  return { clockOffset: { minMs: status.clockMs - Date.now(), maxMs: status.clockMs - sentMs } };
+  return { clockOffset: { minMs: status.clockMs - dateNow(), maxMs: status.clockMs - sentMs } };
 }
 
 /** A node that responded to a Status request. */

@@ -30,6 +30,7 @@ import { RpcError, RpcStatus } from "./status.js";
 import { rpcDefaults, rpcLimits, resolveRpcOptions, type RpcOptions } from "./options.js";
 import { clientTlsOptionNames, type ClientTlsOptions } from "./tls/tlsOptions.js";
 import { inBackground } from "../lib/background.js";
+import { performance } from "../lib/timers.js";
 import { EncodedMessage } from "./encodedMessage.js";
 
 /** Maximum number of draining connections per channel. Above it, the oldest is closed. */

@@ -13,6 +13,7 @@ import {
   type ErrorDetail,
 } from "./status.js";
 import { bindContext } from "../lib/background.js";
+import { performance } from "../lib/timers.js";
 
 /**
  * Received metadata, decoded on first access.

@@ -4,6 +4,7 @@ import { Fifo } from "../lib/fifo.js";
 import type { StreamOutput, StreamSource } from "./service.js";
 import type { MprpcController } from "./mprpcController.js";
 import { bindContext, captureContext } from "../lib/background.js";
+import { setImmediate } from "../lib/timers.js";
 
 /** Messages that one stream may send before it yields to the event loop. */
 const streamMessagesPerTick = 64;

@@ -1,4 +1,5 @@
 import type { Logger } from "../lib/logger.js";
+import { performance } from "../lib/timers.js";
 import type { ServerErrorContext } from "./server/serverErrors.js";
 
 /** Minimum interval between two log messages. */

@@ -7,6 +7,7 @@ import session, { type SessionData } from "express-session";
 import { type Clerk, type Key, type Namespace } from "../index.js";
 import { checkOptions, checkInteger } from "../clerkError.js";
 import type { OptionNames } from "../../lib/optionNames.js";
+import { nextTick } from "../../lib/timers.js";
 
 /** Options of the `ClerkStore` constructor. */
 export interface ClerkStoreOptions {
@@ -123,6 +124,7 @@ export class ClerkStore extends session.Store {
   #getTtlMs(data: Partial<SessionData> | null): number {
     const expires = data?.cookie?.expires;
     // The expiry date of a session that was read from JSON is a string.
+    // oxlint-disable-next-line no-restricted-properties -- The middleware has computed `expires` with the global `Date`.
     return expires ? new Date(expires).getTime() - Date.now() : this.#ttlMs;
   }
 }
@@ -133,7 +135,7 @@ function toCallback<Result>(
   done: ((error: unknown, result?: Result) => void) | undefined,
 ): void {
   result.then(
-    (value) => process.nextTick(() => done?.(null, value)),
-    (error: unknown) => process.nextTick(() => done?.(error)),
+    (value) => nextTick(() => done?.(null, value)),
+    (error: unknown) => nextTick(() => done?.(error)),
   );
 }

@@ -1,4 +1,12 @@
 import { anyAborted } from "../../lib/abortListeners.js";
+import {
+  clearInterval,
+  clearTimeout,
+  performance,
+  queueMicrotask,
+  setInterval,
+  setTimeout,
+} from "../../lib/timers.js";
 import { checkInteger, checkOptions, ClerkError } from "../clerkError.js";
 import {
   clerkDefaults,

@@ -1,7 +1,7 @@
 import { setMaxListeners } from "node:events";
-import { setImmediate } from "node:timers/promises";
 import { anyAborted } from "../../lib/abortListeners.js";
 import { getErrorCode } from "../../lib/errors.js";
+import { yieldToEventLoop } from "../../lib/timers.js";
 import { checkInteger, invalidArgument } from "../clerkError.js";
 import type { CallOptions, KeyValue, Lease, Transaction, TransactionResult } from "../index.js";
 import { getDelayedKey, move, type QueueKeys, type StoredJob } from "./queueKeys.js";
@@ -222,7 +222,7 @@ class Worker<Message> {
   #acknowledge(key: string): Promise<unknown> {
     if (this.#acks === undefined || this.#acks.keys.length >= maxAcksPerRequest) {
       const keys: string[] = [];
-      this.#acks = { keys, done: setImmediate().then(() => this.#delete(keys)) };
+      this.#acks = { keys, done: yieldToEventLoop().then(() => this.#delete(keys)) };
     }
     this.#acks.keys.push(key);
     return this.#acks.done;

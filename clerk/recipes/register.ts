@@ -1,5 +1,6 @@
 import { isUint8Array } from "node:util/types";
 import { anyAborted } from "../../lib/abortListeners.js";
+import { performance } from "../../lib/timers.js";
 import type { CallOptions, Key, Lease, Namespace } from "../index.js";
 import { Task, type LeasedTaskOptions, tryCleanup } from "./task.js";
 

@@ -1,9 +1,9 @@
 /** What the recipes share: a loop that outlasts errors and outages, and ways to wait in it. */
-import { setTimeout as sleep } from "node:timers/promises";
 import { anyAborted, listenToAbort, stopListeningToAbort } from "../../lib/abortListeners.js";
 import { setAsyncDispose } from "../../lib/asyncDispose.js";
 import { backoffMs } from "../../lib/backoff.js";
 import { asError, formatValue, getErrorCode } from "../../lib/errors.js";
+import { clearTimeout, performance, setTimeout, sleep } from "../../lib/timers.js";
 import { checkInteger, checkOptions, invalidArgument } from "../clerkError.js";
 import type { Clock, Namespace, Transaction } from "../index.js";
 
@@ -124,7 +124,7 @@ export class Task {
         this.report(error);
         if (performance.now() - startedAt > maxRetryMs) failures = 0;
         const ms = backoffMs(failures++, minRetryMs, maxRetryMs, Math.random());
-        await sleep(ms, undefined, { signal }).catch(() => {});
+        await sleep(ms, signal);
       }
     }
   }

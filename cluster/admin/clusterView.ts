@@ -7,6 +7,7 @@ import type { LoadMeter } from "../status/loadMeter.js";
 import { findLeader, observe, type Observation, type ObserverConfig } from "./observer.js";
 import { Timeline } from "./timeline.js";
 import { Trends } from "./trends.js";
+import { clearTimeout, performance, setTimeout } from "../../lib/timers.js";
 
 export interface ClusterViewConfig {
   readonly replica: ObserverConfig;

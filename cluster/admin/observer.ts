@@ -1,4 +1,5 @@
 import { getErrorMessage } from "../../lib/errors.js";
+import { dateNow } from "../../lib/timers.js";
 import { measureClock, toStatus, withDefaults, type NodeStatus } from "../../proto/nodeStatus.js";
 import type { ReplicaServer } from "../replicaServer.js";
 import { probeLinks, requestStatus } from "../status/probeLinks.js";
@@ -36,7 +37,7 @@ export async function observe(config: ObserverConfig): Promise<Observation> {
     const via = direct.find(({ id }) => reachability.reaches(id, node.id) === true);
     return via === undefined ? node : fetchStatus(config, node.id, node.address, via.id);
   });
-  return { nodes: await Promise.all(nodes), atMs: Date.now() };
+  return { nodes: await Promise.all(nodes), atMs: dateNow() };
 }
 
 async function fetchStatus(
@@ -46,7 +47,7 @@ async function fetchStatus(
   via = id,
 ): Promise<NodeStatus> {
   const { raft } = config;
-  const sentMs = Date.now();
+  const sentMs = dateNow();
   try {
     const status =
       id === raft.id

@@ -3,6 +3,7 @@ import type { Members } from "../../raft/core/index.js";
 import type { TimelineEvent } from "./apiTypes.js";
 import type { Verdict } from "./diagnosis/diagnosis.js";
 import { findLeader, type Observation } from "./observer.js";
+import { dateNow } from "../../lib/timers.js";
 
 const maxEvents = 500;
 const roleChanges = {
@@ -26,7 +27,7 @@ export class Timeline {
   readonly #noted = new Map<string, string>();
 
   /** Inserts by time, because starts and backups are reported after the fact. */
-  add(kind: TimelineEvent["kind"], text: string, atMs = Date.now()): void {
+  add(kind: TimelineEvent["kind"], text: string, atMs = dateNow()): void {
     const newer = this.events.findLastIndex((event) => event.atMs > atMs);
     this.events.splice(newer + 1, 0, { atMs, kind, text });
     this.events.length = Math.min(this.events.length, maxEvents);

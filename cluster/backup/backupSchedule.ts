@@ -8,6 +8,7 @@ import type { Persister } from "../../raft/persister/persister.js";
 import type { Raft } from "../../raft/raft.js";
 import { nodeDefaults, type NodeOptions } from "../options.js";
 import { formatFileTimestamp } from "../../lib/fileTimestamp.js";
+import { clearInterval, dateNow, performance, setInterval } from "../../lib/timers.js";
 import type { DataContext } from "./dataContext.js";
 import type { StateFormat } from "../stateFormat.js";
 import { writeBackup } from "./writeBackup.js";
@@ -74,7 +75,7 @@ export class BackupSchedule {
     await nodeFs.makeDirectory(backupDir);
     const everyMs = backupIntervalMinutes * minuteMs;
     const last = (await this.#backups()).at(-1);
-    const ageMs = Date.now() - (last?.atMs ?? -Infinity);
+    const ageMs = dateNow() - (last?.atMs ?? -Infinity);
     if (ageMs >= 0 && ageMs < everyMs) {
       this.#nextMs = performance.now() + everyMs - ageMs;
       return;
@@ -132,7 +133,7 @@ export class BackupSchedule {
       if (year === undefined) return [];
       return [{ name, atMs: Date.UTC(year, month! - 1, day, hour, minute, second) }];
     });
-    const nowMs = Date.now();
+    const nowMs = dateNow();
     const isInFuture = ({ atMs }: { readonly atMs: number }): boolean => atMs > nowMs;
     return [...backups.filter(isInFuture), ...backups.filter((backup) => !isInFuture(backup))];
   }

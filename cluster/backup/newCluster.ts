@@ -25,6 +25,7 @@ import type { Chunks, StateFormat, Successor } from "../stateFormat.js";
 import { readdir, rm } from "node:fs/promises";
 import path from "node:path";
 import { getErrorCode } from "../../lib/errors.js";
+import { dateNow } from "../../lib/timers.js";
 import type { StorageOptions } from "../../raft/persister/options.js";
 import { DataError, type DataContext } from "./dataContext.js";
 
@@ -158,7 +159,7 @@ export async function createNodeDirectory(
   // A killed process may have had the same PID.
   await removeTemporary();
   try {
-    const environment = { fs, wallClock: Date.now, warn, storage };
+    const environment = { fs, wallClock: dateNow, warn, storage };
     const cluster = await writeNewCluster(temporary, seed, environment);
     await fs.rename(temporary, directory);
     await fs.syncDirectory(path.resolve(dataDir));

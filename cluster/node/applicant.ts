@@ -9,6 +9,7 @@ import { RpcError, RpcStatus } from "../../rpc/status.js";
 import type { TcpPort } from "../../rpc/tcpPort.js";
 import { ThrottledLog } from "../../rpc/throttledLog.js";
 import type { Environment } from "../../lib/environment.js";
+import { dateNow } from "../../lib/timers.js";
 import type { StartDecision } from "../identity/decideStart.js";
 import { Discovery } from "../identity/discovery.js";
 import { Probes } from "../identity/probes.js";
@@ -106,7 +107,7 @@ export class Applicant extends Maintenance {
       version: trust.version ?? "",
       application: trust.application ?? "",
       embedded: isEmbedded,
-      clockMs: Date.now(),
+      clockMs: dateNow(),
       processId: process.pid,
       waitingFor: message,
       waitingReason: reason,

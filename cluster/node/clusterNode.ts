@@ -36,6 +36,7 @@ import { nodeFs } from "../../lib/nodeFs.js";
 import { SplitBrainError } from "../../lib/splitBrainError.js";
 import { watchShortage } from "../../lib/shortage.js";
 import type { StorageFs } from "../../lib/storageFs.js";
+import { performance } from "../../lib/timers.js";
 import { RpcError, RpcStatus } from "../../rpc/status.js";
 import { getJoinedPath, writeJoined } from "../identity/joinedFile.js";
 import type { PeerTrust } from "../identity/probes.js";

@@ -3,6 +3,7 @@ import { withDefaults } from "../../proto/nodeStatus.js";
 import { findMember } from "../../raft/core/index.js";
 import { HealthService, ServingStatus } from "../../rpc/services/index.js";
 import type { ReplicaServer } from "../replicaServer.js";
+import { clearInterval, setInterval } from "../../lib/timers.js";
 
 /** A ready node applies what the cluster has committed within this time, or within two election timeouts. */
 const maxLagMs = 2_000;

@@ -1,4 +1,11 @@
 import type { Logger } from "../../lib/logger.js";
+import {
+  clearInterval,
+  clearTimeout,
+  performance,
+  setInterval,
+  setTimeout,
+} from "../../lib/timers.js";
 import type { GrpcServer, HttpPage } from "../../rpc/grpc/index.js";
 import { HttpError } from "../../rpc/http/httpError.js";
 import type { PageAddress } from "../admin/http/adminServer.js";

@@ -1,6 +1,7 @@
-import { performance, type EventLoopUtilization } from "node:perf_hooks";
+import type { EventLoopUtilization } from "node:perf_hooks";
 import { HistogramWindow } from "../../lib/histogram.js";
 import { platform } from "../../lib/platform.js";
+import { dateNow, performance } from "../../lib/timers.js";
 import type { mprpc } from "../../proto/index.js";
 import type { Persister } from "../../raft/persister/persister.js";
 import type { Raft } from "../../raft/raft.js";
@@ -67,7 +68,7 @@ export class LoadMeter {
     readonly term: number;
     readonly committed: number;
   }[] = [];
-  readonly #startedMs = Date.now();
+  readonly #startedMs = dateNow();
   #report: LoadReport = {};
 
   constructor(config: LoadMeterConfig) {

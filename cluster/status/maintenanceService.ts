@@ -11,6 +11,7 @@ import type { ReplicaParts } from "../replica/replicaParts.js";
 import { unavailable } from "../requestError.js";
 import type { RawSnapshot } from "../rawStateMachine.js";
 import { delay } from "../../lib/environment.js";
+import { dateNow } from "../../lib/timers.js";
 import { fullStatus, statusReply, type NodeReports, type StatusParts } from "./statusReply.js";
 
 /** A point-in-time snapshot of the state, for a backup. */
@@ -107,7 +108,7 @@ export class MaintenanceService extends Maintenance {
         yield { ...(start && { start }), state, crc };
         start = undefined;
       }
-      this.lastBackupMs = Date.now();
+      this.lastBackupMs = dateNow();
     } finally {
       close();
     }
@@ -160,7 +161,7 @@ export class MaintenanceService extends Maintenance {
 
   /** Records that a scheduled backup has completed. */
   backupCompleted(): void {
-    this.lastBackupMs = Date.now();
+    this.lastBackupMs = dateNow();
     this.backupProblem = "";
   }
 

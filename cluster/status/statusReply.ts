@@ -9,6 +9,7 @@ import type { ReplicaParts } from "../replica/replicaParts.js";
 import { probeLinks, requestStatus } from "./probeLinks.js";
 import type { LoadReport } from "./loadMeter.js";
 import type { Problem } from "../../proto/problem.js";
+import { dateNow } from "../../lib/timers.js";
 
 type Reply = mprpc.maintenance.v1.StatusReply.$Properties;
 
@@ -79,7 +80,7 @@ function briefStatus({ raft }: StatusParts, reports: NodeReports): Reply {
     term,
     leaderId: raft.leaderId ?? null,
     version: reports.version,
-    clockMs: Date.now(),
+    clockMs: dateNow(),
     processId: process.pid,
     voters: getVoterIds(raft.members),
     clusterId: raft.committedMembers.clusterId ?? "",

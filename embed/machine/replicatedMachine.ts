@@ -13,6 +13,7 @@ import {
 import { formatValue, getErrorMessage } from "../../lib/errors.js";
 import { Fifo } from "../../lib/fifo.js";
 import { checkOptionNames, type OptionNames } from "../../lib/optionNames.js";
+import { queueMicrotask } from "../../lib/timers.js";
 import type { MprpcChannel } from "../../rpc/mprpcChannel.js";
 import { MprpcController } from "../../rpc/mprpcController.js";
 import { RpcError } from "../../rpc/status.js";

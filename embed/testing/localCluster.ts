@@ -1,7 +1,6 @@
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import path from "node:path";
-import { setTimeout as sleep } from "node:timers/promises";
 import type { ClerkNode } from "../../clerk/index.js";
 import type { ClusterNode, NodeConfig } from "../../cluster/node/clusterNode.js";
 import { createBootstrap } from "../../cluster/node/nodeBootstrap.js";
@@ -11,6 +10,7 @@ import { formatConfigFile, MprpcConfig } from "../../config/mprpcConfig.js";
 import { freePorts } from "../../lib/freePorts.js";
 import { silentLogger, type Logger } from "../../lib/logger.js";
 import { packageVersion } from "../../lib/version.js";
+import { performance, sleep } from "../../lib/timers.js";
 import { NodeGroup } from "./nodeGroup.js";
 import { PartitionablePeer, type Traffic } from "./partitionablePeer.js";
 

@@ -1,5 +1,5 @@
-import { setTimeout as sleep } from "node:timers/promises";
 import { setAsyncDispose } from "../../lib/asyncDispose.js";
+import { performance, sleep } from "../../lib/timers.js";
 import type { Raft } from "../../raft/raft.js";
 
 const pollMs = 2;

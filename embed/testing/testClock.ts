@@ -1,4 +1,5 @@
 import { type Clock } from "../../clerk/index.js";
+import { clearTimeout, dateNow, setTimeout } from "../../lib/timers.js";
 
 /** Runs like the system clock, and can also jump ahead. */
 export class TestClock implements Clock {
@@ -7,7 +8,7 @@ export class TestClock implements Clock {
   readonly #timers = new Set<() => void>();
 
   now(): number {
-    return Date.now() + this.#offsetMs;
+    return dateNow() + this.#offsetMs;
   }
 
   setTimer(ms: number, task: () => void): () => void {

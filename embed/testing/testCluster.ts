@@ -1,10 +1,10 @@
-import { setTimeout as sleep } from "node:timers/promises";
 import { Clerk, getInternals, type ClerkSettings } from "../../clerk/clerk.js";
 import { startKvNode, type KvNode } from "../../kvserver/kvNode.js";
 import type { KvServer } from "../../kvserver/kvServer.js";
 import { readSettings, type Settings } from "../../kvserver/settings.js";
 import { encodeLeaseEntry } from "../../kvserver/state/log/leaseEntry.js";
 import { formatValue } from "../../lib/errors.js";
+import { performance, sleep } from "../../lib/timers.js";
 import { LocalCluster, prepareCluster, type TestClusterOptions } from "./localCluster.js";
 import { TestClock } from "./testClock.js";
 

@@ -4,6 +4,7 @@ import type { Applicant } from "../../cluster/node/applicant.js";
 import type { ClusterNode } from "../../cluster/node/clusterNode.js";
 import { getErrorMessage } from "../../lib/errors.js";
 import { getShortage, watchShortage } from "../../lib/shortage.js";
+import { performance } from "../../lib/timers.js";
 import { LocalNode, MaintenanceMethods, mprpc } from "../../proto/index.js";
 import { MprpcController } from "../../rpc/mprpcController.js";
 import { getReason } from "../../rpc/status.js";

@@ -3,6 +3,7 @@ import { PassThrough } from "node:stream";
 import { parentPort, workerData, type MessagePort } from "node:worker_threads";
 import { silentLogger, type Logger } from "../../lib/logger.js";
 import { getShortage } from "../../lib/shortage.js";
+import { setInterval, setTimeout } from "../../lib/timers.js";
 import { mprpc, WorkerThread } from "../../proto/index.js";
 import { RpcProvider } from "../../rpc/rpcProvider.js";
 import { createPortSocket, threadRpcOptions } from "../portSocket.js";

@@ -2,6 +2,7 @@ import { hasLeader } from "../../cluster/replica/linearizableReads.js";
 import { notLeaderError, RequestError, type RequestCallback } from "../../cluster/requestError.js";
 import { getErrorMessage } from "../../lib/errors.js";
 import { bytesPerRequest, getScheduler } from "../../lib/scheduler.js";
+import { queueMicrotask } from "../../lib/timers.js";
 import {
   OperationKind,
   Outcome,

@@ -1,8 +1,8 @@
-import { setImmediate } from "node:timers/promises";
 import { SnapshotFormatError } from "../../cluster/rawStateMachine.js";
 import { check, toSavedVersion, type SnapshotHeader } from "./snapshotRecords.js";
 import { KvStateMachine } from "./kvStateMachine.js";
 import { StateParser } from "./stateParser.js";
+import { yieldToEventLoop } from "../../lib/timers.js";
 
 /** Bytes parsed before yielding to the event loop. */
 const sliceBytes = 65_536;
@@ -31,7 +31,7 @@ export async function restoreState(
   for await (const chunk of chunks) {
     for (let at = 0; at < chunk.length; at += sliceBytes) {
       parser.push(chunk.subarray(at, at + sliceBytes));
-      await setImmediate();
+      await yieldToEventLoop();
     }
   }
   parser.finish();

@@ -1,6 +1,7 @@
 import { isIP } from "node:net";
 import { getPeerHost, parseSubnets, isLoopback } from "../../lib/address.js";
 import { resolveHost } from "../../lib/resolver.js";
+import { performance } from "../../lib/timers.js";
 
 /** The minimum time between two DNS lookups. */
 const minLookupIntervalMs = 5_000;

@@ -1,4 +1,5 @@
 import { guardLogger, type Logger } from "../../lib/logger.js";
+import { clearTimeout, setTimeout } from "../../lib/timers.js";
 import { createTermQuery } from "../core/index.js";
 import type {
   AppendEntries,

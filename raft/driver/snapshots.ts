@@ -1,8 +1,8 @@
-import { setImmediate } from "node:timers/promises";
 import type { Logger } from "../../lib/logger.js";
 import type { FollowerStatus } from "../core/leader.js";
 import type { InstallSnapshot, SnapshotMeta } from "../core/types.js";
 import type { RaftEnvironment } from "../../lib/environment.js";
+import { yieldToEventLoop } from "../../lib/timers.js";
 import type { Persister, SnapshotReader } from "../persister/persister.js";
 import type { RaftPeer } from "../raftPeer.js";
 import { SnapshotReceiver, getSnapshotMeta, type ChunkResult } from "./snapshotReceiver.js";
@@ -150,7 +150,7 @@ export class Snapshots {
         await writer.write(chunk);
         if (busyMs >= maxSerializeMs) {
           busyMs = 0;
-          await setImmediate();
+          await yieldToEventLoop();
         }
         if (!shouldContinue()) break;
         resumedMs = this.#environment.now();

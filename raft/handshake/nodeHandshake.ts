@@ -1,6 +1,7 @@
 import { randomBytes } from "node:crypto";
 import { getErrorMessage } from "../../lib/errors.js";
 import { guardLogger, type Logger } from "../../lib/logger.js";
+import { performance } from "../../lib/timers.js";
 import { nodeHandshake, type raftRpcProctoc } from "../../proto/index.js";
 import type { Principal } from "../../rpc/peerIdentity.js";
 import type { CallOrigin, MprpcController } from "../../rpc/mprpcController.js";

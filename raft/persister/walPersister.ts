@@ -9,6 +9,7 @@ import { closedError, FailureLatch } from "./failureLatch.js";
 import { nodeFs } from "../../lib/nodeFs.js";
 import { StorageError } from "../../lib/storageError.js";
 import { type StorageFs, temporarySuffix } from "../../lib/storageFs.js";
+import { clearInterval, performance, setImmediate, setInterval } from "../../lib/timers.js";
 import {
   type Identity,
   readOwnIdentity,

@@ -1,5 +1,6 @@
 import { getErrorCode, isError, asError } from "../../lib/errors.js";
 import { guardLogger, type Logger } from "../../lib/logger.js";
+import { clearTimeout, setTimeout } from "../../lib/timers.js";
 import { raftRpcMethods } from "../../proto/index.js";
 import { probeTimeoutMs } from "../../proto/limits.js";
 import type { ServerAddress, ClientTlsOptions } from "../../rpc/index.js";

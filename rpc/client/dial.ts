@@ -17,6 +17,7 @@ import {
 } from "../tls/tlsOptions.js";
 import { connectWithReadBuffer } from "./readBuffer.js";
 import { lookUpHost } from "../../lib/resolver.js";
+import { clearTimeout, setImmediate, setTimeout } from "../../lib/timers.js";
 
 /** Each `dial` invokes exactly one of these callbacks, asynchronously. */
 export interface DialOwner {

@@ -1,3 +1,5 @@
+import { clearTimeout, setTimeout } from "../../lib/timers.js";
+
 export interface IdleTimerOwner {
   /** Number of calls in flight. On a server, this includes a partially received request. */
   readonly callsRunning: number;

@@ -2,6 +2,7 @@ import type protobuf from "protobufjs";
 import { MiB } from "../../lib/bytes.js";
 import { Fifo } from "../../lib/fifo.js";
 import type { Job } from "../../lib/scheduler.js";
+import { clearTimeout, queueMicrotask, setTimeout } from "../../lib/timers.js";
 import type { RegisteredMethod } from "../server/methodTable.js";
 import { type RpcError, RpcStatus, type CallStatus } from "../status.js";
 import { scheduler } from "../connection/threadScheduler.js";

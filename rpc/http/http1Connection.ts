@@ -3,6 +3,7 @@ import { createServer, type IncomingMessage, type Server, type ServerResponse } 
 import type { Socket } from "node:net";
 import { TLSSocket } from "node:tls";
 import { Fifo } from "../../lib/fifo.js";
+import { clearTimeout, setTimeout } from "../../lib/timers.js";
 import { FrameWatch } from "../connection/frameWatch.js";
 import { scheduler } from "../connection/threadScheduler.js";
 import type {

@@ -33,6 +33,7 @@ import {
   type HttpStreamOwner,
 } from "./transport.js";
 import { WaitingCalls } from "./waitingCalls.js";
+import { performance, setTimeout } from "../../lib/timers.js";
 
 export interface HttpConnectionOwner extends ProviderContext {
   readonly http: HttpSettings;

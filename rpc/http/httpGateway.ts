@@ -23,6 +23,7 @@ import { formatError, GatewayDialect } from "./gatewayDialect.js";
 import { HttpError, httpStatuses } from "./httpError.js";
 import { findMessageTypes } from "./protoJson.js";
 import { asError } from "../../lib/errors.js";
+import { queueMicrotask } from "../../lib/timers.js";
 
 /** The connection, which executes the calls. */
 interface CallHost extends HttpCallOwner, Pick<HttpTransportOwner, "onDrain"> {

@@ -1,4 +1,5 @@
 import { KiB, MiB } from "../../lib/bytes.js";
+import { performance } from "../../lib/timers.js";
 import { FrameWatch, type FrameProgress } from "../connection/frameWatch.js";
 import type { RpcOptions } from "../options.js";
 import type { Account } from "../server/admission.js";

@@ -1,5 +1,6 @@
 import { Http2Error } from "../http/transport.js";
 import { Http2Violation } from "./frames.js";
+import { performance } from "../../lib/timers.js";
 
 /**
  * Rate limit for frames without a request or data, such as PING and RST_STREAM. Exceeding it closes

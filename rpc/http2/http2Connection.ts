@@ -1,4 +1,5 @@
 import { bytesPerRequest } from "../../lib/scheduler.js";
+import { clearTimeout, setTimeout } from "../../lib/timers.js";
 import type { Socket } from "node:net";
 import { Connection, type ConnectionOwner } from "../connection/connection.js";
 import { FrameWatch, type FrameProgress } from "../connection/frameWatch.js";

@@ -2,6 +2,7 @@ import { MiB } from "../../lib/bytes.js";
 import { tick } from "../../lib/tick.js";
 import { maxWriteBytesPerTick, type Connection } from "../connection/connection.js";
 import { Fifo } from "../../lib/fifo.js";
+import { clearTimeout, queueMicrotask, setImmediate, setTimeout } from "../../lib/timers.js";
 import type { HeaderList, HttpLimits } from "../http/transport.js";
 import { rpcLimits } from "../options.js";
 import type { ByteWriter } from "../byteWriter.js";

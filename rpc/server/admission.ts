@@ -34,6 +34,7 @@ import {
   tooManyUnauthenticated,
 } from "./serverErrors.js";
 import { inBackground } from "../../lib/background.js";
+import { performance } from "../../lib/timers.js";
 
 /**
  * Classifies the caller from `controller.origin` and `controller.metadata`, before the request is read. Returns null if

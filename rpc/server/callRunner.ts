@@ -27,6 +27,7 @@ import {
   type ServerErrorContext,
 } from "./serverErrors.js";
 import { inBackground } from "../../lib/background.js";
+import { clearTimeout, performance, setTimeout } from "../../lib/timers.js";
 
 /** Maximum time that reading from a client stays paused while none of its calls completes. */
 export const parkedTimeoutMs = 5_000;

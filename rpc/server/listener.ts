@@ -9,6 +9,7 @@ import { TlsAcceptor } from "../tls/tlsAcceptor.js";
 import type { ServerTlsOptions } from "../tls/tlsOptions.js";
 import type { SharedLimits } from "./admission.js";
 import type { ServerErrorContext } from "./serverErrors.js";
+import { clearTimeout, setTimeout } from "../../lib/timers.js";
 
 /** Connections above `maxConnections` that may still authenticate as peers. The oldest is evicted first. */
 export const maxSurplusConnections = 64;

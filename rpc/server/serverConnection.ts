@@ -31,6 +31,7 @@ import { RpcError, RpcStatus } from "../status.js";
 import { isSystemError } from "../connection/systemError.js";
 import { isTlsHello } from "../tls/tlsError.js";
 import { tick } from "../../lib/tick.js";
+import { clearTimeout, performance, setImmediate, setTimeout } from "../../lib/timers.js";
 
 /** Requests that one connection may dispatch before it yields to the event loop. */
 export const maxRequestsPerTick = 1024;

@@ -1,6 +1,7 @@
 import { Socket } from "node:net";
 import { createServer, type Server, type TLSSocket } from "node:tls";
 import { getErrorCode } from "../../lib/errors.js";
+import { performance } from "../../lib/timers.js";
 import { isSystemError } from "../connection/systemError.js";
 import { scheduler } from "../connection/threadScheduler.js";
 import type { RpcOptions } from "../options.js";

@@ -4,6 +4,7 @@ import type { Codec } from "../service.js";
 import type { CallOrigin, MprpcController } from "../mprpcController.js";
 import type { RpcOptions } from "../options.js";
 import { ByteWriter } from "../byteWriter.js";
+import { clearTimeout, performance, setTimeout } from "../../lib/timers.js";
 
 /**
  * Gap between replies to a v1 client whose threads share a connection. The client must read each

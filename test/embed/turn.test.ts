@@ -3,9 +3,10 @@ import type { ClusterNode } from "../../cluster/node/clusterNode.js";
 import type { WorkerOptions } from "../../embed/options.js";
 import { Turn } from "../../embed/turn.js";
 import { LocalNodeService } from "../../embed/worker/localNodeService.js";
+import { useFakeTimers, useRealTimers } from "../support/fakeTimers.js";
 
-beforeEach(() => void vi.useFakeTimers({ toFake: ["performance"] }));
-afterEach(() => void vi.useRealTimers());
+beforeEach(() => useFakeTimers({ toFake: ["performance"] }));
+afterEach(() => useRealTimers());
 
 /** Returns the service of an owner, and its member list. */
 function openOwner(memberCount: number) {

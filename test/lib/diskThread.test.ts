@@ -6,6 +6,7 @@ import { DiskThread } from "../../lib/diskThread.js";
 import { eventually } from "../support/eventually.js";
 import { execute } from "../support/subprocess.js";
 import { tempDir } from "../support/tempDir.js";
+import { useFakeTimers, useRealTimers } from "../support/fakeTimers.js";
 
 /** Bundles and minifies diskThreadScenario.mjs, and returns its output once it has exited by itself. */
 async function runScenario(name: string): Promise<unknown> {
@@ -56,8 +57,8 @@ test.runIf(process.platform === "linux")(
 );
 
 test("a thread is reused, and exits when it stays unused", async () => {
-  vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout"] });
-  onTestFinished(() => void vi.useRealTimers());
+  useFakeTimers({ toFake: ["setTimeout", "clearTimeout"] });
+  onTestFinished(() => useRealTimers());
   const thread = DiskThread.reserve();
   thread.release();
   expect(DiskThread.reserve()).toBe(thread);
@@ -65,7 +66,7 @@ test("a thread is reused, and exits when it stays unused", async () => {
   expect(await thread.call("readdir", [tempDir()])).toEqual([]);
   thread.release();
   vi.runAllTimers();
-  vi.useRealTimers();
+  useRealTimers();
   await eventually("the thread to exit", async () => thread.failure !== undefined);
   await expect(thread.call("readdir", ["."])).rejects.toThrow("has exited");
 });

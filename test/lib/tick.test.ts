@@ -1,8 +1,9 @@
-import { afterEach, describe, expect, test, vi } from "vitest";
+import { afterEach, describe, expect, test } from "vitest";
 import { Tick, maxTasksPerTick } from "../../lib/tick.js";
+import { replaceTimers } from "../../lib/timers.js";
 
 afterEach(() => {
-  vi.restoreAllMocks();
+  replaceTimers({});
 });
 
 const nextTick = () => new Promise((resolve) => setImmediate(resolve));
@@ -59,7 +60,7 @@ describe("Tick", () => {
 
   test("a throwing task does not stop the others, and its error is rethrown later", async () => {
     const later: (() => void)[] = [];
-    vi.spyOn(globalThis, "queueMicrotask").mockImplementation((task) => void later.push(task));
+    replaceTimers({ queueMicrotask: (task) => void later.push(task) });
     const tick = new Tick();
     const ran: string[] = [];
     tick.work(() => {

@@ -23,8 +23,9 @@ import {
 } from "./support.js";
 import { frame, getFrame, kvFrame, readReplies, type ReplyFrame } from "./wireFrames.js";
 import { encode } from "../support/encoding.js";
+import { useFakeTimers, useRealTimers } from "../support/fakeTimers.js";
 
-afterEach(() => void vi.useRealTimers());
+afterEach(() => useRealTimers());
 
 const get = (callId: number, key: Uint8Array): Buffer => getFrame(callId, { Key: key });
 
@@ -188,7 +189,7 @@ describe("provider limits", () => {
   );
 
   test("requests that each span two chunks are not mistaken for one stalled request", async () => {
-    vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout"] });
+    useFakeTimers({ toFake: ["setTimeout", "clearTimeout"] });
     const { port } = await startProvider({ frameTimeoutMs: 100 });
     const client = await rawClient(port);
     const request = get(1, bytes("key"));
@@ -206,7 +207,7 @@ describe("provider limits", () => {
   });
 
   test("a large first request gets the time that it needs on the slowest supported link", async () => {
-    vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout"] });
+    useFakeTimers({ toFake: ["setTimeout", "clearTimeout"] });
     const { port } = await startProvider();
     const client = await rawClient(port);
     const key = new Uint8Array(4 << 20);
@@ -321,7 +322,7 @@ describe("a call abandoned by its client", () => {
   });
 
   test("can be canceled even while the provider is at its call limit", async () => {
-    vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout"] });
+    useFakeTimers({ toFake: ["setTimeout", "clearTimeout"] });
     const { client, controllers } = await withHeldPuts({ maxCallsInFlight: 1 });
     client.send(put(1));
     // The cancel frame follows a request that exceeds the call limit.

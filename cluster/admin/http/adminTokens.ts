@@ -1,6 +1,7 @@
 /** Bearer tokens for the admin port, for browsers and Prometheus, which can't use the shared secret itself. */
 import { toHex } from "../../../lib/bytes.js";
 import { computeMac, isSameMac } from "../../../lib/secrets.js";
+import { dateNow } from "../../../lib/timers.js";
 import { checkSecret, type SharedSecret } from "../../../rpc/tls/sharedSecret.js";
 
 /** "metrics" opens only `/metrics`, until the secret is replaced. A time, in ms since 1970, opens all pages until then. */
@@ -12,7 +13,7 @@ export function createAdminToken(secret: SharedSecret, scope: TokenScope): strin
 
 export function isValidAdminToken(token: string, secret: SharedSecret, path: string): boolean {
   const [, scope = "", mac = ""] = /^(metrics|\d+)\.([0-9a-f]{64})$/.exec(token) ?? [];
-  const isInScope = scope === "metrics" ? path === "/metrics" : Date.now() < Number(scope);
+  const isInScope = scope === "metrics" ? path === "/metrics" : dateNow() < Number(scope);
   return (
     isInScope &&
     checkSecret(secret).some((it) =>

@@ -1,7 +1,7 @@
-import { setImmediate as nextTick } from "node:timers/promises";
 import { toPromise } from "../../../cluster/requestError.js";
 import { equalBytes, KiB, noBytes, toHex, toLatin1 } from "../../../lib/bytes.js";
 import { escapeBytes, escapeControls } from "../../../lib/escape.js";
+import { clearTimeout, setTimeout, yieldToEventLoop } from "../../../lib/timers.js";
 import {
   isPrefixRange,
   keyAfter,
@@ -277,7 +277,7 @@ async function readHistory(
   const history: KeyVersion[] = [];
   for (const { modRevision: revision, version, value } of versions.toReversed()) {
     // Escaping a binary value can take milliseconds, so yield to avoid delaying heartbeats.
-    await nextTick();
+    await yieldToEventLoop();
     const shown = formatValue(value, oldValueBytesShown);
     history.push({ revision, ...shown, ...(version === 0 && { value: null }) });
   }

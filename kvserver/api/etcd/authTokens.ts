@@ -1,6 +1,7 @@
 import { unavailable } from "../../../cluster/requestError.js";
 import { toHex } from "../../../lib/bytes.js";
 import { computeMac, isSameMac } from "../../../lib/secrets.js";
+import { dateNow } from "../../../lib/timers.js";
 import type { Principal } from "../../../rpc/peerIdentity.js";
 import type { Authenticator } from "../../../rpc/index.js";
 import type { AccessControl } from "../../requests/accessControl.js";
@@ -56,7 +57,7 @@ export class Tokens {
   issue({ name, secretId }: UserPrincipal): string {
     const secret = this.#getSecret();
     if (secret === undefined) throw unavailable("the node does not belong to a cluster yet");
-    const claims: Claims = [name, toHex(secretId!), Date.now()];
+    const claims: Claims = [name, toHex(secretId!), dateNow()];
     const text = Buffer.from(JSON.stringify(claims)).toString("base64url");
     return `${text}.${toHex(computeMac(secret, "token", text))}`;
   }
@@ -65,7 +66,7 @@ export class Tokens {
   verify(token: string): UserPrincipal | null {
     const principal = this.#cache.get(token) ?? this.#parse(token);
     if (principal === null || !principal.isCurrent()) return null;
-    if (Date.now() - principal.issuedAtMs > this.#lifetimeMs) return null;
+    if (dateNow() - principal.issuedAtMs > this.#lifetimeMs) return null;
     this.#cache.set(token, principal);
     if (this.#cache.size > maxCachedTokens) this.#cache.delete(this.#cache.keys().next().value!);
     return principal;

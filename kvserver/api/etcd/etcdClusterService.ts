@@ -1,5 +1,5 @@
-import { setTimeout as sleep } from "node:timers/promises";
 import { parseAddress } from "../../../lib/address.js";
+import { performance, sleep } from "../../../lib/timers.js";
 import { ClusterMethods, mprpc } from "../../../proto/index.js";
 import type { MprpcController } from "../../../rpc/mprpcController.js";
 import { hasLeader } from "../../../cluster/replica/linearizableReads.js";

@@ -1,8 +1,8 @@
-import { setTimeout as sleep } from "node:timers/promises";
 import { BackupWriter } from "../../../cluster/backup/backupWriter.js";
 import { RequestError } from "../../../cluster/requestError.js";
 import { KiB, MiB, noBytes } from "../../../lib/bytes.js";
 import { crc32 } from "../../../lib/crc32.js";
+import { performance, sleep } from "../../../lib/timers.js";
 import { KvMaintenanceMethods } from "../../../proto/index.js";
 import { endOfKeys } from "../../../proto/keyValue.js";
 import { createRead } from "../../../proto/keyValueParts.js";

@@ -2,6 +2,7 @@
 const fs = require("node:fs");
 const { syncBuiltinESMExports } = require("node:module");
 const net = require("node:net");
+const timers = require("node:timers");
 const threads = require("node:worker_threads");
 
 if (threads.isMainThread) threads.setEnvironmentData("faults", new SharedArrayBuffer(1024));
@@ -63,13 +64,13 @@ intercept(threads, "Worker", "thread");
 syncBuiltinESMExports();
 
 const intervals = new Map();
-const { setInterval: set, clearInterval: clear } = globalThis;
-globalThis.setInterval = (task, ms) => {
+const { setInterval: set, clearInterval: clear } = timers;
+timers.setInterval = (task, ms) => {
   const timer = set(task, ms);
   intervals.set(timer, task);
   return timer;
 };
-globalThis.clearInterval = (timer) => {
+timers.clearInterval = (timer) => {
   intervals.delete(timer);
   clear(timer);
 };

@@ -10,12 +10,13 @@ import { MaybeCppPeer, type MonitoredPeer } from "../../../raft/cpp/maybeCppPeer
 import { PeerKind } from "../../../raft/cpp/peerKind.js";
 import type { CallOptions } from "../../../rpc/mprpcController.js";
 import { RpcError, RpcStatus } from "../../../rpc/status.js";
+import { useFakeTimers, useRealTimers } from "../../support/fakeTimers.js";
 
 beforeEach(() => {
-  vi.useFakeTimers();
+  useFakeTimers();
 });
 afterEach(() => {
-  vi.useRealTimers();
+  useRealTimers();
 });
 
 /** Records the requests sent to the peer and never replies. */

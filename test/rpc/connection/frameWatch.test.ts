@@ -1,6 +1,7 @@
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import { FrameWatch } from "../../../rpc/connection/frameWatch.js";
 import { maxTransferMs } from "../../../rpc/options.js";
+import { useFakeTimers, useRealTimers } from "../../support/fakeTimers.js";
 
 const timeoutMs = 100;
 const reader = { framesRead: 0, midFrame: true, frameBytes: 0, paused: false };
@@ -8,7 +9,7 @@ let stuck = 0;
 let watch: FrameWatch;
 
 beforeEach(() => {
-  vi.useFakeTimers();
+  useFakeTimers();
   Object.assign(reader, { framesRead: 0, midFrame: true, frameBytes: 0, paused: false });
   stuck = 0;
   watch = new FrameWatch(reader, timeoutMs, () => stuck++);
@@ -16,7 +17,7 @@ beforeEach(() => {
 });
 afterEach(() => {
   watch.stop();
-  vi.useRealTimers();
+  useRealTimers();
 });
 
 test("a frame that stays incomplete is reported once, even if bytes still trickle in", () => {

@@ -1,4 +1,5 @@
 import type { SimProcess } from "./simTcp.js";
+import { replaceTimers } from "../../../lib/timers.js";
 
 interface Immediate {
   readonly process: SimProcess | null;
@@ -25,11 +26,14 @@ export class VirtualTicks {
         void this.#immediates.push({ process: this.running, task }),
     });
     process.nextTick = this.#nextTick;
+    // A subclass may have replaced the global `setTimeout` too.
+    replaceTimers({ setTimeout, clearTimeout, setImmediate, nextTick: this.#nextTick });
   }
 
   uninstall(): void {
     globalThis.setImmediate = real.setImmediate;
     process.nextTick = real.nextTick;
+    replaceTimers({});
   }
 
   /** Runs pending immediates; call after draining ticks and microtasks. Returns whether more work may be pending. */

@@ -1,6 +1,6 @@
 import { spawn } from "node:child_process";
 import { once } from "node:events";
-import { mkdir, rm, symlink, writeFile } from "node:fs/promises";
+import { mkdir, readFile, rm, symlink, writeFile } from "node:fs/promises";
 import path from "node:path";
 import { build } from "esbuild";
 import { beforeAll, describe, expect, it } from "vitest";
@@ -130,6 +130,13 @@ const { KeyvClerk } = require("mprpc-raft/keyv");
 const { startTestCluster } = require("mprpc-raft/testing");
 `;
 
+const vitestCommand = [
+  process.execPath,
+  path.resolve("node_modules/vitest/vitest.mjs"),
+  "run",
+  "--globals",
+];
+
 /** Writes an application's test file, and runs `command` with its name. Rejects if the test fails. */
 async function runTestFile(file: string, header: string, command: string[], nodeOptions = "") {
   await writeFile(path.join(dir, file), header + applicationTest);
@@ -155,13 +162,7 @@ describe("the client and the test cluster", () => {
   });
 
   it("work under Vitest", async () => {
-    const command = [
-      process.execPath,
-      path.resolve("node_modules/vitest/vitest.mjs"),
-      "run",
-      "--globals",
-    ];
-    expect(await runTestFile("vitest.test.mjs", imports, command)).toContain("1 passed");
+    expect(await runTestFile("vitest.test.mjs", imports, vitestCommand)).toContain("1 passed");
   });
 
   it.for([
@@ -178,6 +179,32 @@ describe("the client and the test cluster", () => {
     const stdin = { contents, resolveDir: dir };
     const { outputFiles } = await build({ stdin, bundle: true, platform: "node", write: false });
     expect(outputFiles[0]!.text).not.toContain("express-session");
+  });
+});
+
+describe.each(["before", "after"])("fake timers that are installed %s the import", (when) => {
+  async function run(file: string, header: string, [program, ...args]: string[]): Promise<string> {
+    const tests = await readFile("test/system/package/fakeTimers.cjs", "utf8");
+    await writeFile(path.join(dir, file), header + (when === "before" ? "fake();" : "") + tests);
+    const env = { PATH: process.env["PATH"] };
+    const { stdout, stderr } = await execute(program!, [...args, file], { cwd: dir, env });
+    return stdout + stderr;
+  }
+
+  it("are ignored under Jest", async ({ skip }) => {
+    skip(!hasTool("jest"));
+    const header =
+      "const load = require, runner = jest, fake = () => jest.useFakeTimers({ now: 0 });";
+    const command = ["jest", "--testRegex=faked.test", "--runTestsByPath"];
+    expect(await run("faked.test.cjs", header, command)).toContain("1 passed");
+  });
+
+  it("are ignored under Vitest", async () => {
+    const header = `const load = (name) => import(name), runner = vi;
+      const timers = ["Timeout", "Interval", "Immediate"].flatMap((it) => ["set" + it, "clear" + it]);
+      const toFake = [...timers, "queueMicrotask", "performance", "hrtime", "Date"];
+      const fake = () => vi.useFakeTimers({ now: 0, toFake });`;
+    expect(await run("faked.test.mjs", header, vitestCommand)).toContain("1 passed");
   });
 });
 

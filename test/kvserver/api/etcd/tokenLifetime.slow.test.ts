@@ -19,8 +19,8 @@ async function start(environment: Record<string, string> = {}) {
   }
   await auth("AuthEnable");
   await caller.login("ada", "secret");
-  vi.setSystemTime(Date.now() + 40 * dayMs);
-  onTestFinished(() => void vi.useRealTimers());
+  const clock = vi.spyOn(Date, "now").mockReturnValue(Date.now() + 40 * dayMs);
+  onTestFinished(() => clock.mockRestore());
   return { cluster, caller, auth };
 }
 
