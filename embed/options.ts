@@ -8,13 +8,14 @@ import type { Logger } from "../lib/logger.js";
 import { checkOptionNames, type OptionNames } from "../lib/optionNames.js";
 import { systemError } from "../lib/storageError.js";
 import type { ServerAddress } from "../rpc/index.js";
-import { readdirSync } from "node:fs";
+import { readdirSync, realpathSync } from "node:fs";
 
 /** The options of a node that runs inside the application. Only `address` differs between the instances. */
 export interface EmbedOptions<Settings = Record<string, string | number | boolean>> {
   /**
    * A directory on a persistent disk, which the processes of one instance share. It is created if necessary, and records
-   * which member the instance is. A client neither creates nor writes it.
+   * which member the instance is. A client neither creates nor writes it. It must not be inside `.next`, `.nuxt`, `.output`
+   * or `.svelte-kit`, which builds delete.
    */
   readonly dataDir: string;
   /**
@@ -83,15 +84,17 @@ export const embedOptionNames: OptionNames<EmbedOptions> = {
   signal: true,
 };
 
-/** Checks the options that need no I/O, and ignores unknown ones. @throws ConfigError */
+/** Checks the options that don't depend on the stored data, and ignores unknown ones. @throws ConfigError */
 export function resolveOptions(options: EmbedOptions<object>): WorkerOptions {
   const { dataDir, secret, certs, settings = {}, log } = options;
   const levels = ["debug", "info", "warn", "error"] as const;
   if (log !== undefined && levels.some((level) => typeof log?.[level] !== "function"))
     throw new ConfigError("log", 0, `expected an object with the methods ${levels.join(", ")}`);
   const entries = Object.entries(settings).filter(([, value]) => value !== undefined);
+  if ("backupDir" in settings && settings.backupDir)
+    resolveDurablePath("backupDir", settings.backupDir);
   return {
-    dataDir: resolvePath("dataDir", dataDir),
+    dataDir: resolveDurablePath("dataDir", dataDir),
     network: resolveNetwork(options),
     secret,
     certs: certs === undefined ? undefined : resolvePath("certs", certs),
@@ -159,6 +162,25 @@ function normalize(option: string, text: unknown): string {
   if (!wildcardHosts.includes(host)) return canonicalAddress(host, port);
   const problem = `other nodes can't connect to ${host}: use a host name or a routable address`;
   throw new ConfigError(option, 0, problem);
+}
+
+/** Also refuses a framework's build output. The standalone server of Next.js makes that its working directory. */
+function resolveDurablePath(option: string, directory: unknown): string {
+  const resolved = resolvePath(option, directory);
+  const names = [resolved, findRealAncestor(resolved)].flatMap((it) => it.split(path.sep));
+  const output = [".next", ".nuxt", ".output", ".svelte-kit"].find((it) => names.includes(it));
+  if (output === undefined) return resolved;
+  const problem = `${resolved} is inside ${output}, which the next build deletes: use an absolute path outside of it`;
+  throw new ConfigError(option, 0, problem);
+}
+
+/** Returns the part of `file` that exists, with its symbolic links resolved. */
+function findRealAncestor(file: string): string {
+  try {
+    return realpathSync(file);
+  } catch {
+    return path.dirname(file) === file ? file : findRealAncestor(path.dirname(file));
+  }
 }
 
 function resolvePath(option: string, directory: unknown): string {

@@ -1,9 +1,9 @@
 /**
  * How other processes reach the node that owns a directory. Anyone who can enter the directory can connect to the socket of
- * its lock, so a connection must begin with the token in `owner.json`, which only the owner's user can read.
+ * its lock, so a connection must begin with the token in the file `owner`, which only the owner's user can read.
  */
 import { createHash, randomBytes, timingSafeEqual } from "node:crypto";
-import { existsSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { existsSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import type { Socket } from "node:net";
 import { hostname } from "node:os";
 import path from "node:path";
@@ -74,7 +74,18 @@ export async function ownDirectory(
     // A node must be able to start on a full disk, so that data can be deleted.
     log.warn({}, `other processes can't attach to ${dataDir}: ${getErrorMessage(error)}`);
   }
+  hideFromGit(dataDir, log);
   return lockPath;
+}
+
+/** Does nothing if the directory has any file that is not the node's, such as source code or a `.gitignore`. */
+function hideFromGit(dataDir: string, log: Logger): void {
+  try {
+    if (readdirSync(dataDir).every((name) => /^(node\d+|lock\..*|owner|joined)$/.test(name)))
+      writeFileSync(path.join(dataDir, ".gitignore"), "*\n", { flag: "wx" });
+  } catch (error) {
+    log.warn({}, `can't create .gitignore in ${dataDir}: ${getErrorMessage(error)}`);
+  }
 }
 
 /**
@@ -178,6 +189,7 @@ function asLoopback(socket: Socket): Socket {
   });
 }
 
+/** The name has no extension, because nodemon restarts the application whenever a `.json` file changes. */
 function getPath(dataDir: string): string {
-  return path.join(dataDir, "owner.json");
+  return path.join(dataDir, "owner");
 }

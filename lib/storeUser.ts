@@ -13,8 +13,8 @@ export function checkStoreUser(directory: string): void {
   if (process.geteuid?.() !== 0) return;
   const names = readIfPresent(directory, (it) => readdirSync(it)) ?? [];
   const nested = names.filter((name) => /^node\d+$/.test(name)).map((it) => join(it, "identity"));
-  // A node that waits for its cluster has only joined.json.
-  for (const name of ["identity", ...nested, "joined.json"]) {
+  // A node that waits for its cluster has only the file `joined`.
+  for (const name of ["identity", ...nested, "joined"]) {
     const file = join(directory, name);
     const uid = readIfPresent(file, (it) => statSync(it).uid);
     if (uid === undefined || uid === 0) continue;

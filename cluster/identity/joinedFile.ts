@@ -1,4 +1,4 @@
-/** Reads and writes `joined.json`, which tells a node without a configured ID which member it is. */
+/** Reads and writes `joined`, which tells a node without a configured ID which member it is. */
 import path from "node:path";
 import { ConfigError } from "../../lib/configError.js";
 import { getErrorMessage } from "../../lib/errors.js";
@@ -7,7 +7,7 @@ import { readPart, replaceFile, withFile } from "../../lib/storageFs.js";
 import { checkFileFormat, fileFormat } from "../../lib/fileFormat.js";
 import { exists, isQuarantined } from "./quarantine.js";
 
-/** The content of `joined.json`. */
+/** The content of `joined`. */
 export interface JoinState {
   readonly port: number;
   /** The exported member key, until the node's directory has it. The cluster deduplicates retries by this key. */
@@ -43,5 +43,5 @@ export function writeJoined(dataDir: string, joined: JoinState, fs = nodeFs): Pr
 }
 
 export function getJoinedPath(dataDir: string): string {
-  return path.join(dataDir, "joined.json");
+  return path.join(dataDir, "joined");
 }

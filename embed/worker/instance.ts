@@ -67,7 +67,7 @@ export class Instance {
     this.#options = options;
     this.#embedded = embedded;
     this.#owner = owner;
-    this.#guard = new DirectoryGuard(nodeFs, options.dataDir, /^owner\.json$/);
+    this.#guard = new DirectoryGuard(nodeFs, options.dataDir, /^owner$/);
     this.#settings = readSettings(options, embedded);
     // A process that is about to attach must learn of invalid credentials now, and not at its takeover.
     void new NodeSecurity({

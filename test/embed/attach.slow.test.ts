@@ -145,14 +145,14 @@ test("only a connection with the token reaches the node", async () => {
 test("attaching requires the token, which only the owner's user can read", async () => {
   const dataDir = tempDir();
   await startProcess({ dataDir });
-  const file = path.join(dataDir, "owner.json");
+  const file = path.join(dataDir, "owner");
   expect(statSync(file).mode & 0o777).toBe(0o600);
   const forged = { ...readOwnerFile(dataDir), token: "0".repeat(64) };
   expect(await buffer(connectToOwner(dataDir, forged))).toHaveLength(0);
   // The owner would stop if its own file changed.
   const other = tempDir();
   linkSync(path.join(dataDir, forged.socketName), path.join(other, forged.socketName));
-  writeFileSync(path.join(other, "owner.json"), JSON.stringify(forged));
+  writeFileSync(path.join(other, "owner"), JSON.stringify(forged));
   await expect(startNode({ dataDir: other })).rejects.toMatchObject({ code: "LOCKED" });
 });
 

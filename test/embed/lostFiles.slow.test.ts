@@ -10,7 +10,7 @@ const missing = [{ code: "MISSING" }];
 const prefixes = [
   ".",
   "lock.",
-  "owner.json",
+  "owner",
   "node0",
   "node0/identity",
   "node0/lock.",
@@ -29,7 +29,7 @@ test.each(prefixes)("the owner and an attached node stop when %s is lost", async
     expect(attached.role).toBe("attached");
     await attached.clerk.put("k", "v");
     const found = readdirSync(dataDir, { recursive: true, encoding: "utf8" });
-    const names = [".", ...found.filter((name) => !name.endsWith(".tmp")).sort()];
+    const names = [".", ...found.filter((name) => !/\.(tmp|gitignore)$/.test(name)).sort()];
     expect(names).toHaveLength(prefixes.length);
     const failures = Promise.all([once(owner, "error"), once(attached, "error")]);
     lose(

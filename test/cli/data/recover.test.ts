@@ -52,7 +52,7 @@ test("the new cluster has all data from the newest directory, and higher revisio
   expect(err).toBe("");
   expect(code).toBe(0);
   expect(out).toMatch(new RegExp(`${copy} +${left} +\\d+ of term \\d+ +the newest log\n`));
-  expect(await readdir(dataDir)).toEqual(["joined.json", `node${left}`]);
+  expect(await readdir(dataDir)).toEqual(["joined", `node${left}`]);
 
   await cluster.startIn(dataDir, left);
   await eventually("the new cluster", async () => cluster.node(left).raft.getState().isLeader);

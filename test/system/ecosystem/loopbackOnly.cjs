@@ -1,4 +1,4 @@
-// Preloaded into Next.js, which has no setting that turns off its check for a new version.
+// Preloaded into the tools, because Next.js has no setting that turns off its check for a new version.
 const { fetch } = globalThis;
 globalThis.fetch = async (input, init) => {
   const { hostname } = new URL(input.url ?? input);

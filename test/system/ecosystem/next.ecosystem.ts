@@ -1,20 +1,15 @@
-import { existsSync } from "node:fs";
+import { readdirSync } from "node:fs";
 import { cp, mkdir, readFile, rm, writeFile } from "node:fs/promises";
 import path from "node:path";
-import { beforeEach, describe, expect, onTestFailed, test } from "vitest";
+import { beforeEach, describe, expect, test } from "vitest";
 import { closeLater } from "../../support/cleanup.js";
 import { eventually } from "../../support/eventually.js";
 import { freePorts } from "../../support/freePorts.js";
-import { Subprocess } from "../../support/subprocess.js";
+import type { Subprocess } from "../../support/subprocess.js";
 import { tempDir } from "../../support/tempDir.js";
-import {
-  allFeatures,
-  copyApplications,
-  createArguments,
-  offlineEnv,
-} from "../applications/support.js";
+import { allFeatures, copyApplications, createArguments } from "../applications/support.js";
 import { findBlock } from "./containers/images.js";
-import { fetchText, shareProject } from "./project.js";
+import { fetchText, runTool, shareProject } from "./project.js";
 
 const dir = shareProject("next@16.5.3", "react@19.3.1", "react-dom@19.3.1");
 const next = "node_modules/.bin/next";
@@ -29,16 +24,7 @@ beforeEach(async () => {
 });
 
 function run(args: readonly string[], variables = {}): Subprocess {
-  const preload = `--require "${path.resolve("test/system/ecosystem/loopbackOnly.cjs")}"`;
-  const env = { ...offlineEnv, NODE_OPTIONS: preload, DATA_DIR: dataDir, ...variables };
-  const running = new Subprocess(args, { cwd: dir, env, detached: true });
-  onTestFailed(() => console.log(running.out, running.err));
-  closeLater(() => {
-    // Next.js has child processes.
-    if (running.child.exitCode === null) process.kill(-running.child.pid!, "SIGKILL");
-    return running.exitCode;
-  });
-  return running;
+  return runTool(dir, args, { DATA_DIR: dataDir, ...variables });
 }
 
 async function build(bundler: string): Promise<void> {
@@ -101,7 +87,7 @@ test("the guide's application opens its store only when it serves", async () => 
     closeLater(() => rm(path.join(dir, file)));
   }
   await build("--turbopack");
-  expect(existsSync(path.join(dir, "data"))).toBe(false);
+  expect(readdirSync(dataDir)).toEqual([]);
   const [port = 0] = await freePorts(1);
   await run([next, "start", ...loopback], { PORT: String(port) }).prints("Ready");
   for (const count of [1, 2]) expect(await fetchText(port, "/")).toContain(`${count} visits`);

@@ -1,9 +1,10 @@
 import { writeFile } from "node:fs/promises";
 import path from "node:path";
-import { beforeAll } from "vitest";
-import { execute } from "../../support/subprocess.js";
+import { beforeAll, onTestFailed } from "vitest";
+import { closeLater } from "../../support/cleanup.js";
+import { execute, Subprocess } from "../../support/subprocess.js";
 import { shareTempDir } from "../../support/tempDir.js";
-import { copyApplications } from "../applications/support.js";
+import { copyApplications, offlineEnv } from "../applications/support.js";
 
 /**
  * Returns the directory of a project with the tarball and the sample applications, for all tests of a file.
@@ -32,6 +33,26 @@ export function shareProject(...packages: string[]): string {
     await copyApplications(dir);
   });
   return dir;
+}
+
+/** Runs a tool with Node.js, in a process group that is killed when the test finishes. */
+export function runTool(
+  cwd: string,
+  args: readonly string[],
+  variables: object,
+  node?: string,
+): Subprocess {
+  const preload = `--require "${path.resolve("test/system/ecosystem/loopbackOnly.cjs")}"`;
+  const env = { ...offlineEnv, NODE_OPTIONS: preload, ...variables };
+  const running = new Subprocess(args, { cwd, env, detached: true }, node);
+  onTestFailed(() => console.log(running.out, running.err));
+  closeLater(() => killGroup(running));
+  return running;
+}
+
+export async function killGroup({ child, exitCode }: Subprocess): Promise<void> {
+  if (child.exitCode === null && child.signalCode === null) process.kill(-child.pid!, "SIGKILL");
+  await exitCode;
 }
 
 /** Returns the body of a successful response. */

@@ -58,7 +58,7 @@ const maxPlainBytes = 16_384;
 
 export function listFiles(directory: string): string[] {
   return readdirSync(directory, { recursive: true, encoding: "utf8" })
-    .filter((name) => !/(^|[\\/])(lock\.|owner\.json$)|\.tmp$/.test(name))
+    .filter((name) => !/(^|[\\/])(lock\.|owner$)|\.(tmp|gitignore)$/.test(name))
     .filter((name) => statSync(path.join(directory, name)).isFile());
 }
 

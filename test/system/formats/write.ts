@@ -334,7 +334,10 @@ const expected: Expected = {
 await writeClientCapture();
 writeFileSync(path.join(output, "expected.json"), `${JSON.stringify(expected, null, 1)}\n`);
 // The owner file describes a running process, and names this machine.
-cpSync(output, destination, { recursive: true, filter: (file) => !file.endsWith("owner.json") });
+cpSync(output, destination, {
+  recursive: true,
+  filter: (file) => !/(owner|\.gitignore)$/.test(file),
+});
 console.log(`wrote ${destination}`);
 // The proxies and some Clerks are still open.
 process.exit(0);

@@ -83,7 +83,7 @@ test("a joining node catches up and then becomes a voter", async () => {
 test("a node that joined keeps its port when it is started a second time by mistake", async () => {
   const node = await cluster.join(3);
   await waitForVoters(cluster, 0, 1, 2, 3);
-  const file = path.join(cluster.dir, "joined3/joined.json");
+  const file = path.join(cluster.dir, "joined3/joined");
   const before = await readFile(file, "utf8");
   const second = await cluster.join(3);
   expect(await second.exited).toEqual({ code: 77, signal: null });

@@ -1,0 +1,35 @@
+import { existsSync, mkdirSync, readdirSync, symlinkSync, writeFileSync } from "node:fs";
+import path from "node:path";
+import { expect, test } from "vitest";
+import { execute } from "../support/subprocess.js";
+import { tempDir } from "../support/tempDir.js";
+import { start } from "./instances.js";
+
+test.each([".next", ".nuxt", ".output", ".svelte-kit"])("nothing is stored in %s", async (name) => {
+  const [output, link] = [path.join(tempDir(), name), path.join(tempDir(), "link")];
+  mkdirSync(output);
+  symlinkSync(output, link);
+  for (const directory of [output, path.join(output, "a/b"), path.join(link, "a/b")]) {
+    const problem = `inside ${name}, which the next build deletes`;
+    await expect(start({ dataDir: directory })).rejects.toThrow(problem);
+    const settings = { backupDir: directory };
+    await expect(start({ dataDir: tempDir(), settings })).rejects.toThrow(problem);
+  }
+  expect(readdirSync(output)).toEqual([]);
+});
+
+test("git and nodemon see nothing in a data directory", async () => {
+  const cwd = tempDir();
+  const dataDir = path.join(cwd, ".next-data");
+  await execute("git", ["init"], { cwd });
+  await (await start({ dataDir })).clerk.put("a", "1");
+  expect((await execute("git", ["status", "--porcelain"], { cwd })).stdout).toBe("");
+  expect(readdirSync(dataDir, { recursive: true }).join()).not.toContain(".js");
+});
+
+test("a directory with the application's own files is not hidden from git", async () => {
+  const dataDir = tempDir();
+  writeFileSync(path.join(dataDir, "seed.csv"), "");
+  await start({ dataDir });
+  expect(existsSync(path.join(dataDir, ".gitignore"))).toBe(false);
+});
