@@ -7,7 +7,7 @@ import path from "node:path";
 import commonjs from "@rollup/plugin-commonjs";
 import json from "@rollup/plugin-json";
 import { nodeResolve } from "@rollup/plugin-node-resolve";
-import { build } from "esbuild";
+import { build, transform } from "esbuild";
 import { rollup } from "rollup";
 
 const libraries = "clerk cluster config embed kvserver lib proto raft rpc".split(" ");
@@ -230,6 +230,15 @@ async function buildUi() {
 const licensesFile = "dist/licenses.txt";
 
 /**
+ * Every application parses the worker's text and keeps it in memory, where one non-ASCII character in a comment can
+ * double its size. esbuild drops all comments only when it minifies, so a second pass restores the layout.
+ */
+async function removeComments(code) {
+  const compact = await transform(code, { minifyWhitespace: true, legalComments: "none" });
+  return (await transform(compact.code)).code;
+}
+
+/**
  * Builds the chunks for embed/spawnWorker.ts, which require only each other and built-in modules. Returns the names of
  * the packages in them.
  */
@@ -240,6 +249,7 @@ async function buildWorker() {
   const chunks = await buildChunks({
     input: "build/embed/worker/main.js",
     preserveEntrySignatures: false,
+    treeshake: { moduleSideEffects: "no-external" },
     plugins: [nodeResolve({ preferBuiltins: true }), commonjs(), json()],
   });
   const names = chunks
@@ -250,7 +260,7 @@ async function buildWorker() {
   script += "exports.chunks = {";
   for (const { fileName, code } of chunks) {
     const lineOffset = script.split("\n").length;
-    script += `\n"./${fileName}": { lineOffset: ${lineOffset}, code: ${quote(code)} },`;
+    script += `\n"./${fileName}": { lineOffset: ${lineOffset}, code: ${quote(await removeComments(code))} },`;
   }
   writeModule(
     workerScript,
