@@ -84,6 +84,8 @@ export interface ClerkSettings extends Overrides<ClerkOptions>, Security {
    */
   readonly connect?:
     ((node: ClerkNode, rpc: RpcOptions, credentials: ChannelCredentials) => ServerNode) | undefined;
+  /** Returns the ID of a new lease, given a random one. @internal */
+  readonly chooseLeaseId?: ((randomId: Uint8Array) => Uint8Array) | undefined;
   /** @internal */
   readonly environment?: ClerkEnvironment | undefined;
 }
@@ -105,6 +107,7 @@ const settingNames: OptionNames<ClerkSettings> = {
   clock: true,
   rpc: true,
   connect: true,
+  chooseLeaseId: true,
   environment: true,
 };
 
@@ -240,7 +243,7 @@ export class Clerk extends Namespace {
       rpc.maxRequestBytes - clerkLimits.requestOverheadBytes,
       settings.clock,
     );
-    const leases: LeaseManager = new LeaseManager(calls);
+    const leases: LeaseManager = new LeaseManager(calls, settings.chooseLeaseId);
     super(calls, leases, new Updates(calls), new View(noBytes, text));
     this.members = new ClusterMembers(calls);
     this.#calls = calls;

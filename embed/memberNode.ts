@@ -11,6 +11,7 @@ import { clearInterval, setInterval } from "../lib/timers.js";
 import { LocalNode_Stub, LocalNodeMethods, type mprpc } from "../proto/index.js";
 import type { MprpcChannel } from "../rpc/mprpcChannel.js";
 import { RpcError } from "../rpc/status.js";
+import { LeaseHolder } from "./leaseHolder.js";
 import { LocalClerk, LocalRoute } from "./localClerk.js";
 import { NodeThread } from "./nodeThread.js";
 import type { WorkerOptions } from "./options.js";
@@ -53,6 +54,8 @@ const maxRetryMs = 1_000;
  */
 export class MemberNode extends SharedNode {
   readonly route: LocalRoute;
+  /** Only for a node without an address. */
+  readonly leaseHolder: LeaseHolder | undefined;
   protected readonly clerk: LocalClerk;
   readonly #config: MemberConfig;
   readonly #turn = new Turn();
@@ -64,6 +67,8 @@ export class MemberNode extends SharedNode {
     this.#config = config;
     this.route = new LocalRoute(config.options.dataDir);
     this.clerk = new LocalClerk(this.route);
+    if (config.options.network === null) this.leaseHolder = new LeaseHolder(config.options.dataDir);
+    this.stopping.addEventListener("abort", () => this.leaseHolder?.close());
   }
 
   get role(): NodeRole {

@@ -99,7 +99,8 @@ export async function startNode(options: StartNodeOptions): Promise<EmbeddedNode
     [dataDir, network?.address],
     () => new MemberNode({ options: resolved, log }),
   );
-  return new EmbeddedNode(member, new LocalClerk(member.route, settings)).open(signal);
+  const local = { ...settings, chooseLeaseId: member.leaseHolder?.chooseLeaseId };
+  return new EmbeddedNode(member, new LocalClerk(member.route, local)).open(signal);
 }
 
 /** Returns the running node with this identity, so that repeated calls in one process open nothing new. */

@@ -42,7 +42,7 @@ export interface DirectoryLock extends StorageLock {
 
 /** `lock.<pid>.<random>`. The PID is only for error messages. */
 const lockName = /^lock\.(\d+)\.[0-9a-f]+$/;
-/** A socket path has at most 103 bytes on macOS and 107 on Linux, of which the name takes up to 30. */
+/** A socket path has at most 103 bytes on macOS and 107 on Linux, of which the name takes up to 32 and 34. */
 const maxDirectoryBytes = 70;
 /** Simultaneous contenders may all lose, so they retry after random delays. */
 const maxAttempts = 6;
@@ -166,7 +166,7 @@ async function isListening(path: string): Promise<boolean> {
 }
 
 /** Node.js would silently truncate a long socket path, and bind somewhere else. */
-async function withShortPath<T>(
+export async function withShortPath<T>(
   directory: string,
   system: string,
   use: (short: string) => Promise<T>,

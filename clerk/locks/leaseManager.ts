@@ -37,6 +37,7 @@ const renewAgainFraction = 1 / 6;
  */
 export class LeaseManager implements LeaseKeeper {
   readonly #calls: Calls;
+  readonly #chooseId: (randomId: Uint8Array) => Uint8Array;
   readonly #kept = new Set<ManagedLease>();
   /** Revocations in flight. */
   readonly #revocations = new Set<Promise<void>>();
@@ -44,7 +45,8 @@ export class LeaseManager implements LeaseKeeper {
   #timerAt = Infinity;
   #closed = false;
 
-  constructor(calls: Calls) {
+  constructor(calls: Calls, chooseId = (randomId: Uint8Array) => randomId) {
+    this.#chooseId = chooseId;
     this.#calls = calls;
   }
 
@@ -165,7 +167,7 @@ export class LeaseManager implements LeaseKeeper {
     // A positive int64 without leading zeros, so that etcd's tools print the same 16 hex digits as ours.
     const id = this.#calls.environment.randomBytes(8);
     id[0] = 0x40 | (id[0]! & 0x3f);
-    const lease = new ManagedLease(this, id, ttlMs, signal);
+    const lease = new ManagedLease(this, this.#chooseId(id), ttlMs, signal);
     this.#kept.add(lease);
     return lease;
   }

@@ -3,6 +3,7 @@ import type { Application } from "../../cluster/node/application.js";
 import type { ReplicaServer } from "../../cluster/replicaServer.js";
 import type { NodeSettings } from "../../cluster/settings.js";
 import type { Principal } from "../../rpc/peerIdentity.js";
+import type { LeaseReaper } from "./leaseReaper.js";
 
 /** What the worker thread needs to know about the application that it runs. */
 export interface EmbeddedApplication<
@@ -14,4 +15,6 @@ export interface EmbeddedApplication<
   readSettings(config: Pick<MprpcConfig, "fileName" | "options">): Settings;
   /** The user of a local connection until it logs in. */
   readonly localUser?: Principal;
+  /** For an application that has leases. */
+  createReaper?(dataDir: string, server: Server): LeaseReaper;
 }

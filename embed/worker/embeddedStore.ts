@@ -6,6 +6,7 @@ import { UserPrincipal } from "../../kvserver/state/users/clients.js";
 import { MiB } from "../../lib/bytes.js";
 import { platform } from "../../lib/platform.js";
 import type { EmbeddedApplication } from "./embeddedApplication.js";
+import { LeaseReaper } from "./leaseReaper.js";
 import { chooseCompatibility } from "../../kvserver/cpp/compatibility.js";
 
 /** The default quota leaves most of the memory to the application. */
@@ -17,6 +18,7 @@ export const embeddedStore: EmbeddedApplication<KvServer, Settings> = {
   application: kvApplication,
   // The application can read the data directory anyway.
   localUser: new UserPrincipal("root"),
+  createReaper: (dataDir, server) => new LeaseReaper(dataDir, server),
 
   readSettings(config) {
     const settings = readSettings(config);

@@ -25,6 +25,7 @@ import type { EmbeddedApplication } from "./embeddedApplication.js";
 import type { Applicant } from "../../cluster/node/applicant.js";
 import { localRpcOptions } from "../portSocket.js";
 import { unavailable } from "../../cluster/requestError.js";
+import type { LeaseReaper } from "./leaseReaper.js";
 import { LocalNodeService } from "./localNodeService.js";
 import { readStoreId } from "./storeId.js";
 
@@ -59,6 +60,7 @@ export class Instance {
   readonly #service: LocalNodeService;
   /** Guards `dataDir` itself. The persister guards the subdirectory of the node. */
   readonly #guard: DirectoryGuard;
+  #reaper: LeaseReaper | undefined;
   #hasFailed = false;
   #local: RpcProvider;
 
@@ -102,6 +104,8 @@ export class Instance {
 
   /** Serves a connection from this process, or from one that has the token. */
   accept(socket: Socket): void {
+    // A holder that has appeared since the start can't die without closing the connection that carried its grant.
+    socket.once("close", () => void this.#reaper?.scan());
     this.#local.accept(socket);
   }
 
@@ -219,6 +223,9 @@ export class Instance {
       this.#embedded.application,
     );
     await this.#updateStoreId();
+    if (network === null) this.#reaper = this.#embedded.createReaper?.(dataDir, node.server);
+    // The first call must not find the locks of the previous run.
+    await this.#reaper?.scan();
     this.applicant = undefined;
     this.node = node;
     for (const service of node.server.services) this.#local.notifyService(service);

@@ -1,0 +1,87 @@
+import { readdirSync } from "node:fs";
+import { join } from "node:path";
+import { setTimeout as sleep } from "node:timers/promises";
+import { toPromise } from "../../cluster/requestError.js";
+import type { KvServer } from "../../kvserver/kvServer.js";
+import { backoffMs } from "../../lib/backoff.js";
+import { OperationKind } from "../../proto/keyValue.js";
+import { MprpcController } from "../../rpc/mprpcController.js";
+import { deleteSocket, getPrefix, parsePrefix, probeHolder } from "../leaseHolder.js";
+
+const minRetryMs = 2;
+const maxRetryMs = 500;
+/** Time for a grant that was still unread at its sender's death to reach the log. */
+const lateGrantMs = 500;
+const maxLeasesPerWrite = 128;
+
+/** Revokes the leases of dead threads, and deletes their sockets. See leaseHolder.ts. It runs until its own thread exits. */
+export class LeaseReaper {
+  readonly #dataDir: string;
+  readonly #server: KvServer;
+  readonly #followed = new Set<string>();
+  #retry: NodeJS.Timeout | undefined;
+
+  constructor(dataDir: string, server: KvServer) {
+    this.#dataDir = dataDir;
+    this.#server = server;
+  }
+
+  /** Follows the holders that are new. Resolves after one attempt to revoke the leases of those that are dead already. */
+  async scan(): Promise<void> {
+    clearTimeout(this.#retry);
+    try {
+      const checks = readdirSync(this.#dataDir)
+        .filter((name) => parsePrefix(name) !== undefined && !this.#followed.has(name))
+        .map((name) => new Promise<void>((resolve) => void this.#follow(name, resolve)));
+      await Promise.all(checks);
+    } catch {
+      this.#retry = setTimeout(() => void this.scan(), maxRetryMs);
+    }
+  }
+
+  async #follow(name: string, onChecked: () => void): Promise<void> {
+    const revoke = (): Promise<void> => this.#revoke(parsePrefix(name)!);
+    this.#followed.add(name);
+    for (let attempts = 0; ; attempts++) {
+      try {
+        const verdict = await probeHolder(this.#dataDir, name, onChecked);
+        if (verdict === "dead") {
+          await revoke();
+          setTimeout(() => void revoke().catch(() => {}), lateGrantMs);
+        }
+        if (verdict !== "unknown") break;
+      } catch {
+        // A shortage or an overload passes. Meanwhile, the TTL applies.
+      } finally {
+        onChecked();
+      }
+      await sleep(backoffMs(attempts, minRetryMs, maxRetryMs, Math.random()));
+    }
+    deleteSocket(join(this.#dataDir, name));
+    this.#followed.delete(name);
+  }
+
+  /** Writes at least once, because only a write waits for the grants that are in the log but not yet committed. */
+  async #revoke(prefix: string): Promise<void> {
+    const controller = new MprpcController();
+    controller.origin = { protocolVersion: 2, peer: "", principal: { privileged: true } };
+    let ids = this.#findLeases(prefix);
+    if (ids.length === 0) ids = [Buffer.from(prefix.padEnd(16, "0"), "hex")];
+    for (; ids.length > 0; ids = this.#findLeases(prefix)) {
+      const operations = ids.map((lease) => ({ kind: OperationKind.revoke, lease }));
+      await toPromise((done) =>
+        this.#server.store.txn({ operations }, controller, { format: () => {} }, done),
+      );
+    }
+  }
+
+  #findLeases(prefix: string): Uint8Array[] {
+    const { leases } = this.#server.machine;
+    const ids: Uint8Array[] = [];
+    for (const lease of leases.allShared()) {
+      const id = leases.getId(lease);
+      if (getPrefix(id) === prefix && ids.push(Buffer.from(id)) === maxLeasesPerWrite) break;
+    }
+    return ids;
+  }
+}
