@@ -67,7 +67,7 @@ export class LeaseHolder {
       const name = `holder.${process.pid}.${prefix}`;
       const bound = join(short, name);
       if (!server.listen({ path: bound, exclusive: true }).unref().listening)
-        return void server.close();
+        throw new Error(`failed to listen on ${bound}`);
       // Node.js deletes the bound path when the thread exits normally. Under another name, the proof remains.
       const path = join(this.#dataDir, `${name}.${hashInode(bound)}`);
       renameSync(bound, path);

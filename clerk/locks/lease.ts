@@ -13,7 +13,7 @@ import { ClerkError } from "../clerkError.js";
 export interface LeaseOptions {
   /**
    * Time to live in milliseconds: how long the lease outlives this process. An integer of at least 1,000. Default:
-   * 10,000.
+   * 10,000. An embedded node without an address revokes the lease as soon as it has proof that this process is dead.
    */
   readonly ttlMs?: number | undefined;
   /**

@@ -1,10 +1,11 @@
 import { readdirSync } from "node:fs";
 import { join } from "node:path";
-import { setTimeout as sleep } from "node:timers/promises";
 import { toPromise } from "../../cluster/requestError.js";
 import type { KvServer } from "../../kvserver/kvServer.js";
+import type { StoreReply } from "../../kvserver/store.js";
 import { backoffMs } from "../../lib/backoff.js";
-import { OperationKind } from "../../proto/keyValue.js";
+import { clearTimeout, setTimeout, sleep } from "../../lib/timers.js";
+import { OperationKind, Outcome } from "../../proto/keyValue.js";
 import { MprpcController } from "../../rpc/mprpcController.js";
 import { deleteSocket, getPrefix, parsePrefix, probeHolder } from "../leaseHolder.js";
 
@@ -12,7 +13,7 @@ const minRetryMs = 2;
 const maxRetryMs = 500;
 /** Time for a grant that was still unread at its sender's death to reach the log. */
 const lateGrantMs = 500;
-const maxLeasesPerWrite = 128;
+const maxRevocationsInFlight = 128;
 
 /** Revokes the leases of dead threads, and deletes their sockets. See leaseHolder.ts. It runs until its own thread exits. */
 export class LeaseReaper {
@@ -40,7 +41,7 @@ export class LeaseReaper {
   }
 
   async #follow(name: string, onChecked: () => void): Promise<void> {
-    const revoke = (): Promise<void> => this.#revoke(parsePrefix(name)!);
+    const revoke = (): Promise<void> => this.#revokeAll(parsePrefix(name)!);
     this.#followed.add(name);
     for (let attempts = 0; ; attempts++) {
       try {
@@ -62,17 +63,21 @@ export class LeaseReaper {
   }
 
   /** Writes at least once, because only a write waits for the grants that are in the log but not yet committed. */
-  async #revoke(prefix: string): Promise<void> {
-    const controller = new MprpcController();
-    controller.origin = { protocolVersion: 2, peer: "", principal: { privileged: true } };
+  async #revokeAll(prefix: string): Promise<void> {
     let ids = this.#findLeases(prefix);
     if (ids.length === 0) ids = [Buffer.from(prefix.padEnd(16, "0"), "hex")];
-    for (; ids.length > 0; ids = this.#findLeases(prefix)) {
-      const operations = ids.map((lease) => ({ kind: OperationKind.revoke, lease }));
-      await toPromise((done) =>
-        this.#server.store.txn({ operations }, controller, { format: () => {} }, done),
-      );
-    }
+    for (; ids.length > 0; ids = this.#findLeases(prefix))
+      await Promise.all(ids.map((id) => this.#revoke(id)));
+  }
+
+  async #revoke(lease: Uint8Array): Promise<void> {
+    const controller = new MprpcController();
+    controller.origin = { protocolVersion: 2, peer: "", principal: { privileged: true } };
+    const operations = [{ kind: OperationKind.revoke, lease }];
+    const { outcome } = await toPromise<StoreReply>((done) =>
+      this.#server.store.txn({ operations }, controller, { format: () => {} }, done),
+    );
+    if (outcome !== Outcome.ok) throw new Error(`failed to revoke a lease: outcome ${outcome}`);
   }
 
   #findLeases(prefix: string): Uint8Array[] {
@@ -80,7 +85,7 @@ export class LeaseReaper {
     const ids: Uint8Array[] = [];
     for (const lease of leases.allShared()) {
       const id = leases.getId(lease);
-      if (getPrefix(id) === prefix && ids.push(Buffer.from(id)) === maxLeasesPerWrite) break;
+      if (getPrefix(id) === prefix && ids.push(Buffer.from(id)) === maxRevocationsInFlight) break;
     }
     return ids;
   }

@@ -3,6 +3,30 @@ import type { Mutant } from "./mutant.js";
 /** Attaching and takeover. A mutant does not reach the node's thread or other processes, which run the built code. */
 export const attachMutants: readonly Mutant[] = [
   {
+    name: "proof of death: any inode",
+    breaks: "a copied socket frees the locks of a live process",
+    layer: "holder",
+    file: "embed/leaseHolder.ts",
+    from: "hashInode(join(dataDir, name)) === hash",
+    to: "true",
+  },
+  {
+    name: "proof of death: closed connection",
+    breaks: "a process that drops a connection loses its locks",
+    layer: "holder",
+    file: "embed/leaseHolder.ts",
+    from: 'code === "ECONNREFUSED" &&',
+    to: "",
+  },
+  {
+    name: "proof of death: any refusal on macOS",
+    breaks: "a paused process with a full backlog loses its locks",
+    layer: "holder",
+    file: "embed/leaseHolder.ts",
+    from: 'system === "linux" ||',
+    to: "true ||",
+  },
+  {
     name: "attach: any token",
     breaks: "any local user can call the node",
     layer: "attach",

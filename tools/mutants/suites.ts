@@ -73,6 +73,7 @@ const suites: Readonly<Record<Layer, Readonly<Record<SuiteName, readonly string[
     scenarios: ["test/embed/attach.slow.test.ts", "test/embed/root.slow.test.ts"],
     rules: ["test/embed/turn.test.ts"],
   },
+  holder: { seeds: [], scenarios: [], rules: ["test/embed/leaseHolder.test.ts"] },
   replica: { seeds: [], scenarios: [], rules: ["test/embed/machine/stateMachine.slow.test.ts"] },
   watch: {
     seeds: ["test/kvserver/watch/seeds.test.ts"],
