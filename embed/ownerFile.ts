@@ -81,7 +81,9 @@ export async function ownDirectory(
 /** Does nothing if the directory has any file that is not the node's, such as source code or a `.gitignore`. */
 function hideFromGit(dataDir: string, log: Logger): void {
   try {
-    if (readdirSync(dataDir).every((name) => /^(node\d+|lock\..*|owner|joined)$/.test(name)))
+    if (
+      readdirSync(dataDir).every((name) => /^(node\d+|(lock|holder)\..*|owner|joined)$/.test(name))
+    )
       writeFileSync(path.join(dataDir, ".gitignore"), "*\n", { flag: "wx" });
   } catch (error) {
     log.warn({}, `can't create .gitignore in ${dataDir}: ${getErrorMessage(error)}`);
