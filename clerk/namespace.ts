@@ -194,6 +194,8 @@ export class Namespace<In = string | Uint8Array, Out = string> {
   /**
    * Creates `key` and returns true, or returns false if it exists, leaving its value and TTL unchanged. A retry returns
    * the outcome of the first attempt, so a call never mistakes its own write for that of another client.
+   *
+   * For mutual exclusion, use `tryLock`: a key with `ttlMs` expires early if the leader's wall clock jumps ahead.
    */
   async putIfAbsent(key: Key, value: In, options?: PutIfAbsentOptions): Promise<boolean> {
     checkOptions("putIfAbsent", options, putIfAbsentOptionNames);

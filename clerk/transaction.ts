@@ -54,7 +54,7 @@ export type Operand<In, Name extends ComparedField> = Name extends "value"
 
 /** When a written key expires. At most one of these may be set. */
 export interface PutSettings {
-  /** Time to live in milliseconds, an integer of at least 1. The key never expires earlier. Default: no expiry. */
+  /** Time to live in milliseconds, an integer of at least 1. It follows the leader's wall clock, so downtime counts. Default: no expiry. */
   readonly ttlMs?: number | undefined;
   /** Attaches the key to a lease, or a lease ID. The key is deleted when the lease expires or is revoked. */
   readonly lease?: Pick<Lease, "id"> | Uint8Array | undefined;

@@ -1,7 +1,7 @@
 /**
  * The head of a log command:
  *
- *     u8 kind | u48 log time in ms | u48 proposer | u48 sequence number
+ *     u8 kind | u48 log time in ms | u48 wall time in ms | u48 proposer | u48 sequence number
  *
  * The last two identify the proposal to the node that is waiting for it (see `Proposals`), and are otherwise 0. Numbers
  * are little-endian. Kind 4 is a Check, whose body is a StateCheck in proto/maintenance.proto. The other kinds below 32
@@ -12,10 +12,11 @@ import { BytePool } from "../lib/freshBytes.js";
 import { mprpc } from "../proto/index.js";
 
 export const checkKind = 4;
-export const headBytes = 19;
+export const headBytes = 25;
 const maxKind = 31;
-const proposerAt = 7;
-const sequenceAt = 13;
+const wallTimeAt = 7;
+const proposerAt = 13;
+const sequenceAt = 19;
 const two32 = 2 ** 32;
 
 /** Thrown for a command written by a newer version or another application. The node must stop, because skipping it would cause divergence. */
@@ -37,6 +38,7 @@ export function withHead(kind: number, logTimeMs: number, bodyBytes: number): Ui
   const command = commandPool.allocate(headBytes + bodyBytes);
   command[0] = kind;
   setLogTime(command, logTimeMs);
+  setWallTime(command, 0);
   setProposalId(command, 0, 0);
   return command;
 }
@@ -56,6 +58,15 @@ export function getLogTime(command: Uint8Array): number {
 
 export function setLogTime(command: Uint8Array, logTimeMs: number): void {
   putU48(command, 1, logTimeMs);
+}
+
+/** The leader's Unix time when it appended a proposal, or else 0. Unlike the log time, it may jump in both directions. */
+export function getWallTime(command: Uint8Array): number {
+  return getU48(command, wallTimeAt);
+}
+
+export function setWallTime(command: Uint8Array, wallTimeMs: number): void {
+  putU48(command, wallTimeAt, Math.max(0, wallTimeMs));
 }
 
 export function setProposalId(command: Uint8Array, proposer: number, sequence: number): void {

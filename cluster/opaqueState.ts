@@ -5,7 +5,7 @@
  *     command   head (see entries.ts) | bytes
  */
 import { getU32, putU32 } from "../lib/bytes.js";
-import { describeUnsupportedFormat, fileFormat } from "../lib/fileFormat.js";
+import { describeUnsupportedFormat, fileFormat, firstBackupFormat } from "../lib/fileFormat.js";
 import { getU48, hasHead, putU48 } from "./commandHead.js";
 import { SnapshotFormatError } from "./rawStateMachine.js";
 
@@ -35,7 +35,8 @@ export function decodeOpaqueHeader(
   if (!isOpaqueState(bytes))
     throw new SnapshotFormatError("not the snapshot of a custom state machine");
   const [format, nameBytes] = [getU32(bytes, 8), getU32(bytes, 12)];
-  if (format !== fileFormat) throw new SnapshotFormatError(describeUnsupportedFormat(format));
+  if (format !== fileFormat && format !== firstBackupFormat)
+    throw new SnapshotFormatError(describeUnsupportedFormat(format));
   if (nameBytes > maxNameBytes) throw new SnapshotFormatError("invalid application name length");
   const end = fixedBytes + nameBytes;
   if (bytes.length < end) return null;

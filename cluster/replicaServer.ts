@@ -38,6 +38,8 @@ export interface ReplicaServerConfig<Options = ReplicaOptions> extends Partial<
   readonly persister: Persister;
   readonly options?: Partial<Options>;
   readonly environment?: RaftEnvironment;
+  /** Returns the Unix time in integer milliseconds, which the TTLs of keys follow. Default: `Date.now`. */
+  readonly wallClock?: (() => number) | undefined;
   readonly log?: Logger;
   /** Audit log for administrative changes, denied requests and failed logins. Default: `log`. */
   readonly audit?: Logger;
@@ -77,6 +79,7 @@ export abstract class ReplicaServer<
   readonly applyChan: ApplyChan;
   readonly state: AppliedState<Machine>;
   readonly clock: LogClock;
+  readonly wallClock: () => number;
   readonly redirects: Redirects;
   readonly proposals: Proposals;
   readonly requests: PendingRequests;
@@ -95,12 +98,13 @@ export abstract class ReplicaServer<
     options: Options,
     factory: StateMachineFactory<Machine>,
   ) {
-    const { raft, persister, environment = realEnvironment } = config;
+    const { raft, persister, environment = realEnvironment, wallClock = Date.now } = config;
     const log = guardLogger(config.log);
     this.raft = raft;
     this.persister = persister;
     this.options = options;
     this.environment = environment;
+    this.wallClock = wallClock;
     const clock = (this.clock = new LogClock(() => environment.now()));
     const redirects = (this.redirects = new Redirects(raft, environment));
     const requests = (this.requests = new PendingRequests(environment, options.requestTimeoutMs));
@@ -109,6 +113,7 @@ export abstract class ReplicaServer<
       persister,
       environment,
       clock,
+      wallClock,
       redirects,
       requests,
       getLastApplied: () => this.lastApplied,

@@ -1,5 +1,5 @@
 import type { Activity } from "../cluster/status/loadMeter.js";
-import { hasHead } from "../cluster/commandHead.js";
+import { hasHead, headBytes } from "../cluster/commandHead.js";
 import { RequestError } from "../cluster/requestError.js";
 import type { StateMachineFactory } from "../cluster/rawStateMachine.js";
 import { ReplicaServer, type ReplicaServerConfig } from "../cluster/replicaServer.js";
@@ -21,6 +21,7 @@ import { checkAlarm, findAlarm } from "./requests/alarms.js";
 import { Compactor } from "./requests/compactor.js";
 import { findGrowing, StorageQuota } from "./requests/storageQuota.js";
 import { LeaseExpiry } from "./requests/leaseExpiry.js";
+import { KeyExpiry } from "./requests/keyExpiry.js";
 import { KeepAlives } from "./requests/keepAlives.js";
 import { toTxn } from "./state/cpp/opEntries.js";
 import { Passwords } from "./requests/passwords.js";
@@ -32,6 +33,7 @@ import {
   batchKind,
   decodeWrites,
   getWriteCredential,
+  leaseKind,
   sessionKind,
   hasWrites,
 } from "./state/log/entries.js";
@@ -98,7 +100,7 @@ export class KvServer extends ReplicaServer<KvStateMachine, KvOptions> implement
     );
     this.compatibility = compatibility;
     const { raft, persister, environment, options, state, audit } = this;
-    const { clock, requests, proposals, reads, redirects } = this;
+    const { clock, wallClock, requests, proposals, reads, redirects } = this;
     const node = { raft, environment, options, state };
     const { recovered } = persister;
     const mayHaveUsers = raft.knownVersion >= nativeVersion;
@@ -108,7 +110,8 @@ export class KvServer extends ReplicaServer<KvStateMachine, KvOptions> implement
     this.#log = guardLogger(config.log);
     this.#warnsOfPlaintext = config.security?.().insecure === true;
     this.passwords = new Passwords(environment);
-    this.#expiry = new LeaseExpiry({ raft, environment, state, clock });
+    const keyExpiry = new KeyExpiry({ ...node, wallClock, requests, proposals });
+    this.#expiry = new LeaseExpiry({ raft, environment, state, clock, keyExpiry });
     this.watches = new WatchHub({ ...node, reads });
     this.access = new AccessControl({
       ...node,
@@ -124,13 +127,14 @@ export class KvServer extends ReplicaServer<KvStateMachine, KvOptions> implement
     this.forwarding = forwarding;
 
     const { access, compactor, passwords, watches } = this;
-    const requestPath = { ...node, clock, requests, proposals, reads, forwarding };
+    const requestPath = { ...node, clock, wallClock, requests, proposals, reads, forwarding };
     const keepAlives = new KeepAlives(requestPath);
     const store = new ReplicatedStore({
       ...requestPath,
       access,
       watches,
       keepAlives,
+      keyExpiry,
       compatibility,
     });
     this.#store = store;
@@ -195,6 +199,8 @@ export class KvServer extends ReplicaServer<KvStateMachine, KvOptions> implement
   }
 
   canForward(command: Uint8Array): boolean {
+    // The leader must authorize renewals, so only the empty entry of `KeyExpiry` is accepted.
+    if (command[0] === leaseKind) return command.length === headBytes;
     return hasHead(command) && (hasWrites(command) || command[0] === sessionKind);
   }
 

@@ -3,7 +3,9 @@ import { crc32 } from "./crc32.js";
 import { StorageError } from "./storageError.js";
 
 /** The format number of every file and of the state in a snapshot. Lower numbers were never released. */
-export const fileFormat = 8;
+export const fileFormat = 9;
+/** Backups of this format can still be restored. They differ only in that the deadlines of keys are log times. */
+export const firstBackupFormat = 8;
 
 /** A binary file starts with 8 bytes of magic and the format number, and has its header's checksum at this offset. */
 const CRC_AT = 60;
@@ -24,15 +26,19 @@ export function getHeaderChecksum(header: Uint8Array): number {
 }
 
 /** Returns the format number in the header of a binary file, or null if the header is corrupt. */
-export function parseFileFormat(bytes: Uint8Array, magic: Buffer): number | null {
+export function parseFileFormat(
+  bytes: Uint8Array,
+  magic: Buffer,
+  expected = fileFormat,
+): number | null {
   if (bytes.length < CRC_AT + 4 || !magic.equals(bytes.subarray(0, magic.length))) return null;
   const format = getU32(bytes, 8);
   // Another format may compute its checksum differently. But if the checksum matches once our number is put in, this is
   // our format, and the number itself is corrupt.
   const header = Uint8Array.from(bytes.subarray(0, CRC_AT));
-  putU32(header, 8, fileFormat);
+  putU32(header, 8, expected);
   const isOurs = crc32(header) === getHeaderChecksum(bytes);
-  if (format === fileFormat) return isOurs ? format : null;
+  if (format === expected) return isOurs ? format : null;
   return isOurs || format === 0 || format > maxFormat ? null : format;
 }
 

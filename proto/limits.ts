@@ -19,10 +19,10 @@ export const replicated = {
   /** Sessions evicted per command, to bound apply latency. */
   maxSessionDropsPerCommand: 64,
   /**
-   * Maximum number of keys expired per log entry, to bound apply latency. The keys of one lease always expire together,
-   * as do keys created by the same write with the same deadline.
+   * Maximum number of keys that expire in one revision. A Lease entry leaves further leases to the next one.
+   * The keys of one lease always expire together, as do keys created by the same write with the same deadline.
    */
-  maxExpiredKeysPerEntry: 1000,
+  maxExpiredKeysPerRevision: 1000,
   /** Keys that are checked in one step for a request that uses leases which its user did not grant. */
   maxCheckedLeaseKeys: 4096,
   maxClientIdBytes: 256,

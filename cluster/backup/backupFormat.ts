@@ -14,6 +14,7 @@ import { crc32 } from "../../lib/crc32.js";
 import {
   describeUnsupportedFormat,
   fileFormat,
+  firstBackupFormat,
   finishHeader,
   parseFileFormat,
 } from "../../lib/fileFormat.js";
@@ -91,9 +92,10 @@ export function decodeBackupHeader(bytes: Uint8Array, file: string): BackupHeade
       "create one with npx mprpc-raft backup or npx mprpc-raft data export",
     );
   }
-  const format = parseFileFormat(bytes, MAGIC);
+  const expected = getU32(bytes, 8) === firstBackupFormat ? firstBackupFormat : fileFormat;
+  const format = parseFileFormat(bytes, MAGIC, expected);
   if (format === null) throw new BackupError("header checksum mismatch", file, 0);
-  if (format !== fileFormat)
+  if (format !== expected)
     throw new BackupError("unsupported backup format", file, 8, describeUnsupportedFormat(format));
   const meta = { index: getU64(bytes, 32), term: getU64(bytes, 40) };
   if (![meta.index, meta.term].every((number) => Number.isSafeInteger(number))) {

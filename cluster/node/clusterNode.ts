@@ -70,6 +70,8 @@ export interface NodeConfig<Settings extends NodeSettings = NodeSettings> extend
   readonly connect?: (node: number, options: RaftRpcUtilOptions) => RaftPeer;
   /** An embedded node passes the file system that guards its `dataDir`. Default: `nodeFs`. */
   readonly fs?: StorageFs;
+  /** See `ReplicaServerConfig.wallClock`. */
+  readonly wallClock?: () => number;
   /** Default: the real disk, clock and resolver. */
   readonly simulation?: Simulation;
 }
@@ -159,6 +161,7 @@ export class ClusterNode<Server extends ReplicaServer = ReplicaServer> {
       raft,
       persister,
       environment,
+      wallClock: config.wallClock,
       options: { ...application.getServerDefaults?.(settings), ...settings.replica },
       log,
       audit: config.audit ?? log,

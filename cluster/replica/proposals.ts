@@ -14,6 +14,7 @@ import {
   hasHead,
   setLogTime,
   setProposalId,
+  setWallTime,
 } from "../commandHead.js";
 import type { LogClock } from "./logClock.js";
 import type { PendingRequest, PendingRequests } from "./pendingRequests.js";
@@ -85,6 +86,7 @@ export interface ProposalsConfig {
   readonly persister: Pick<Persister, "space">;
   readonly environment: Pick<RaftEnvironment, "random" | "schedule">;
   readonly clock: Pick<LogClock, "timeMs">;
+  readonly wallClock: () => number;
   readonly redirects: Pick<Redirects, "transferStarted">;
   readonly requests: PendingRequests;
   readonly getLastApplied: () => number;
@@ -244,10 +246,13 @@ export class Proposals {
 
   /** Returns the index of the new entry. */
   #append(command: Uint8Array): number | RequestError {
-    const { raft, persister, clock, redirects, admit, addsNoData } = this.#config;
+    const { raft, persister, clock, wallClock, redirects, admit, addsNoData } = this.#config;
     const rejected = admit(command);
     if (rejected !== null) return rejected;
-    if (hasHead(command)) setLogTime(command, clock.timeMs);
+    if (hasHead(command)) {
+      setLogTime(command, clock.timeMs);
+      setWallTime(command, wallClock());
+    }
     const { index, rejection } = raft.start(command, persister.space.isLow && addsNoData(command));
     switch (rejection) {
       case null:

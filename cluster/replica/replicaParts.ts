@@ -23,6 +23,7 @@ export interface ReplicaParts<Machine extends RawStateMachine = RawStateMachine>
   readonly environment: RaftEnvironment;
   readonly state: AppliedState<Machine>;
   readonly clock: LogClock;
+  readonly wallClock: () => number;
   readonly redirects: Redirects;
   readonly proposals: Proposals;
   readonly requests: PendingRequests;

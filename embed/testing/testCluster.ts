@@ -1,4 +1,5 @@
 import { Clerk, getInternals, type ClerkSettings } from "../../clerk/clerk.js";
+import { setWallTime } from "../../cluster/commandHead.js";
 import { startKvNode, type KvNode } from "../../kvserver/kvNode.js";
 import type { KvServer } from "../../kvserver/kvServer.js";
 import { readSettings, type Settings } from "../../kvserver/settings.js";
@@ -15,6 +16,8 @@ const maxLogTimeMs = 2 ** 47;
 export class TestCluster extends LocalCluster<KvServer, Settings> {
   readonly #clerks: ReturnType<typeof getInternals>[] = [];
   readonly #clock = new TestClock();
+  /** The nodes' wall clock. It advances before that of the Clerks, whose jobs must find the keys expired. */
+  readonly #wallClock = new TestClock();
   /** The latest `advanceTime`, used to serialize them so that they add up. Never rejects. */
   #advanced = Promise.resolve();
 
@@ -33,7 +36,7 @@ export class TestCluster extends LocalCluster<KvServer, Settings> {
   }
 
   /**
-   * Advances the clock that TTLs follow by `ms`, and resolves once the keys and leases that were due have expired.
+   * Advances the clocks of keys and leases by `ms`, and resolves once the keys and leases that were due have expired.
    *
    * ```ts
    * await clerk.put("session", "ada", { ttlMs: 3_600_000 });
@@ -55,14 +58,15 @@ export class TestCluster extends LocalCluster<KvServer, Settings> {
   }
 
   protected async startNode(id: number): Promise<KvNode> {
-    const node = await startKvNode(await this.nodeConfig(id));
+    const wallClock = (): number => this.#wallClock.now();
+    const node = await startKvNode({ ...(await this.nodeConfig(id)), wallClock });
     node.onFailure = (error) =>
       process.emitWarning(`node ${id} of the test cluster failed: ${error.message}`);
     return node;
   }
 
   /**
-   * Appends entries with a future timestamp directly to the leader's log, which no client can do. The clocks of all
+   * Appends entries with a future timestamp directly to the leader's log, which no client can do. The log clocks of all
    * nodes follow the log. The timestamp is absolute, so it is safe to append it again after a leader change.
    */
   async #advanceTime(ms: number): Promise<void> {
@@ -70,13 +74,18 @@ export class TestCluster extends LocalCluster<KvServer, Settings> {
     const targetMs = leader.server.machine.logTimeMs + ms;
     if (targetMs > maxLogTimeMs)
       throw new RangeError(`advancing by ${ms} ms would overflow the clock`);
+    this.#wallClock.advance(ms);
+    const wallTimeMs = this.#wallClock.now();
     const until = performance.now() + this.maxLeaderMs;
     for (;;) {
       const { logTimeMs, leases } = leader.server.machine;
-      if (logTimeMs >= targetMs && leases.nextDeadlineMs > targetMs) break;
+      const isDue = leases.nextDeadlineMs <= targetMs || leases.nextKeyDeadlineMs <= wallTimeMs;
+      if (logTimeMs >= targetMs && !isDue) break;
       // An entry renews leases before it expires any.
       const renewed = this.#clerks.flatMap((clerk) => clerk.leases.ids);
-      const { index } = leader.raft.start(encodeLeaseEntry(targetMs, renewed));
+      const command = encodeLeaseEntry(targetMs, renewed);
+      setWallTime(command, wallTimeMs);
+      const { index } = leader.raft.start(command);
       if (index <= 0) {
         if (performance.now() > until)
           throw new Error("failed to advance time: the leader rejects new entries");

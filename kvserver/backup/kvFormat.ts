@@ -32,8 +32,12 @@ export const kvFormat = {
   copy(write, successor) {
     let keys = 0;
     let previousKey: Uint8Array | null = null;
+    let deadlineShiftMs = 0;
     const parser = new StateParser({
       header(old) {
+        // The age of such a backup is unknown, so its keys resume their remaining TTL.
+        if (old.lacksWallTime === true && successor !== undefined)
+          deadlineShiftMs = Math.floor(successor.wallClock()) - old.logTimeMs;
         const header = { ...old, compactedRevision: old.revision, changeCount: 0 };
         write(encodeHeader(successor === undefined ? header : renewHeader(header, successor)));
       },
@@ -46,7 +50,11 @@ export const kvFormat = {
           throw new SnapshotFormatError("keys out of order");
         previousKey = Uint8Array.prototype.slice.call(pair.key);
         keys++;
-        write(encodeVersion(pair));
+        const deadlineMs = Math.min(
+          Math.max(1, pair.reference + deadlineShiftMs),
+          Number.MAX_SAFE_INTEGER,
+        );
+        write(encodeVersion(pair.reference > 0 ? { ...pair, reference: deadlineMs } : pair));
       },
     });
     return {
@@ -93,7 +101,7 @@ function renewHeader(header: SnapshotHeader, successor: Successor): SnapshotHead
   const revision = chooseRevision(header.revision, successor);
   const clusterVersion = successor.succeed(header.clusterVersion, revision);
   // The history starts there too, so that a read or watch at a lost revision fails instead of returning other data.
-  return { ...header, clusterVersion, revision, compactedRevision: revision };
+  return { ...header, clusterVersion, revision, compactedRevision: revision, lacksWallTime: false };
 }
 
 /**

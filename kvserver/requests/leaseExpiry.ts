@@ -3,11 +3,13 @@ import type { Raft } from "../../raft/raft.js";
 import { encodeLeaseEntry } from "../state/log/leaseEntry.js";
 import type { LeaseTable } from "../state/leases.js";
 import { maxStallMs, type LogClock } from "../../cluster/replica/logClock.js";
+import type { KeyExpiry } from "./keyExpiry.js";
 
 export interface LeaseExpiryConfig {
   readonly raft: Pick<Raft, "start" | "status">;
   readonly environment: Environment;
   readonly clock: LogClock;
+  readonly keyExpiry: KeyExpiry;
   readonly state: {
     readonly machine: { readonly leases: LeaseTable; readonly logTimeMs: number };
     readonly lastApplied: number;
@@ -18,7 +20,7 @@ const minCheckIntervalMs = 5;
 const maxCheckIntervalMs = 100;
 /**
  * The next leader continues from the last timestamp in the log, so time that has not been logged is lost in an election.
- * While any lease exists, that time is kept below about this fraction of the term, so that even short terms count.
+ * While any shared lease exists, that time is kept below about this fraction of the term, so that even short terms count.
  */
 const maxUnloggedShare = 0.1;
 /** Leaves the rest of `maxStallMs` for committing the entry. */
@@ -82,6 +84,7 @@ export class LeaseExpiry {
       // Without leases, an idle log makes no progress, but sessions must still age.
       if (state.lastApplied === raft.status().lastLogIndex) clock.keepRunning();
     } else if (isDue && this.#proposed.length === 0) this.#propose();
+    this.#config.keyExpiry.expire();
     const delayMs = Math.min(Math.max(tickMs, minCheckIntervalMs), maxCheckIntervalMs);
     this.#scheduleCheck(electedAt, delayMs);
   }

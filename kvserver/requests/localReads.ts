@@ -22,7 +22,7 @@ import { RequestError } from "../../cluster/requestError.js";
 
 type LocalReadsConfig = Pick<
   ServiceParts,
-  "environment" | "options" | "state" | "clock" | "access" | "requests"
+  "environment" | "options" | "state" | "wallClock" | "access" | "requests"
 >;
 
 /** An authorized evaluation that needs no log entry. */
@@ -64,7 +64,7 @@ export class LocalReads {
     request: PendingRequest,
     options: ResultOptions,
   ): StoreReply["results"] {
-    const { state, clock } = this.#config;
+    const { state, wallClock } = this.#config;
     const { origin } = request.controller;
     const { maxKeys, maxBytes } = this.getLimits(options);
     // `Evaluation` counts the search for a key, and the entry that it finds.
@@ -80,7 +80,7 @@ export class LocalReads {
       totalBytes += bytes;
       if (totalBytes >= minTrackedBytes || (reads.length > 1 && totalBytes > maxBytes)) return null;
       // Skip the clock for keys without a TTL.
-      const entry = found && toEntry(found, machine, found.lease === 0 ? 0 : clock.estimateMs);
+      const entry = found && toEntry(found, machine, found.lease === 0 ? 0 : wallClock());
       const chunks = entry ? [encodeEntry(options.format, entry, bytes)] : none;
       const entryCount = chunks.length;
       results.push(
@@ -150,7 +150,7 @@ export class LocalReads {
   }
 
   *#evaluate(read: LocalRead, reservation: Reservation): Job {
-    const { state, clock, access } = this.#config;
+    const { state, wallClock, access } = this.#config;
     const { txn, check, options, request, done } = read;
     if (request.isFinished) return undefined;
     // The state is empty while a snapshot is being installed.
@@ -170,7 +170,7 @@ export class LocalReads {
     const evaluation = new Evaluation({
       state: machine,
       revision,
-      timeMs: clock.estimateMs,
+      timeMs: wallClock(),
       output,
       maxPageBytes: options.maxPageBytes ?? Infinity,
       limits: this.getLimits(options),

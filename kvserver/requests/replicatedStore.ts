@@ -69,6 +69,7 @@ import {
   checkWrite,
   checkClientId,
 } from "./validation.js";
+import type { KeyExpiry } from "./keyExpiry.js";
 import { describeLeases } from "./leaseReads.js";
 import { LocalReads, type LocalRead } from "./localReads.js";
 import type { PendingRequest } from "../../cluster/replica/pendingRequests.js";
@@ -76,8 +77,9 @@ import { ResultMemory } from "./resultMemory.js";
 import type { ServiceParts } from "./serviceParts.js";
 
 export interface ReplicatedStoreConfig
-  extends KeepAlivesConfig, Pick<ServiceParts, "access" | "watches"> {
+  extends KeepAlivesConfig, Pick<ServiceParts, "access" | "watches" | "wallClock"> {
   readonly keepAlives: KeepAlives;
+  readonly keyExpiry: KeyExpiry;
   readonly compatibility: OpRules;
 }
 
@@ -114,7 +116,7 @@ const minPacedCost = 16;
  * Implements `Store`.
  *
  *     write   validate -> authorize -> Proposals -> leader's log -> this node applies: authorize, evaluate -> reply
- *     read    validate -> read barrier -> authorize -> LocalReads -> reply
+ *     read    validate -> read barrier -> KeyExpiry -> authorize -> LocalReads -> reply
  *
  * The state machine decides whether a write is allowed. The earlier check only keeps denied writes out of the log.
  */
@@ -375,8 +377,28 @@ export class ReplicatedStore implements Store {
 
   // --- consistency
 
-  /** Calls `serve` with the state's staleness once it is as recent as the request demands. */
+  /** Like `#whenRecent`, but also waits for the deletion of overdue keys, of which a start or a sleep may leave many. */
   #whenReadable(
+    consistency: Omit<ReadRequest, "reads">,
+    request: PendingRequest,
+    options: RequestOptions,
+    serve: (ageMs: number) => void,
+    cutoffMs = this.#config.keyExpiry.readCutoffMs,
+  ): void {
+    const { keyExpiry, requests } = this.#config;
+    const { stale, maxAgeMs, revision } = consistency;
+    this.#whenRecent(consistency, request, options, (ageMs) => {
+      if (revision > 0 || keyExpiry.expire(cutoffMs)) return serve(ageMs);
+      // These reads must remain available without a quorum.
+      if ((stale || maxAgeMs > 0) && !keyExpiry.isProgressing) return serve(ageMs);
+      requests.retry(request, () =>
+        this.#whenReadable(consistency, request, options, serve, cutoffMs),
+      );
+    });
+  }
+
+  /** Calls `serve` with the state's staleness once it is as recent as the request demands. */
+  #whenRecent(
     { stale, anyNode, maxAgeMs, revision }: Omit<ReadRequest, "reads">,
     request: PendingRequest,
     options: RequestOptions,

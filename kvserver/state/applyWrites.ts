@@ -14,13 +14,15 @@ const keysPerBatch = 32;
 
 /**
  * The changes stay invisible until the caller commits them.
- * @param timeMs the log time.
+ * @param logTimeMs the start of the TTLs of leases.
+ * @param wallTimeMs the start of the TTLs of keys.
  * @param user the name of the user, who owns the leases that are granted.
  */
 export function* applyWrites(
   writes: readonly KvOperation[],
   state: KeyValueState,
-  timeMs: number,
+  logTimeMs: number,
+  wallTimeMs: number,
   user: string,
 ): Job {
   const { data, leases } = state;
@@ -38,7 +40,7 @@ export function* applyWrites(
       case OperationKind.put: {
         // Copy a value that is kept, because `put` may move the memory that it points into.
         const stored = write.keepValue ? copyBytes(data.peek(key)!) : value;
-        data.put(key, stored, getLease(write, state, timeMs));
+        data.put(key, stored, getLease(write, state, wallTimeMs));
         work += stored.length / bytesPerKey;
         break;
       }
@@ -51,7 +53,7 @@ export function* applyWrites(
         data.put(
           key,
           addInteger(old?.value, write.number)!,
-          old?.lease ?? getLease(write, state, timeMs),
+          old?.lease ?? getLease(write, state, wallTimeMs),
         );
         break;
       }
@@ -65,7 +67,7 @@ export function* applyWrites(
           }
         break;
       case OperationKind.grant:
-        leases.grant(lease, write.ttlMs, timeMs, data.revision, user);
+        leases.grant(lease, write.ttlMs, logTimeMs, data.revision, user);
         break;
       case OperationKind.revoke:
         yield* leases.end(leases.find(lease), data);
@@ -84,10 +86,10 @@ export function* applyWrites(
 }
 
 /** Returns the lease handle for a put or an add, creating a private lease if it has a TTL. */
-function getLease(put: KvOperation, { data, leases }: KeyValueState, timeMs: number): number {
+function getLease(put: KvOperation, { data, leases }: KeyValueState, wallTimeMs: number): number {
   if (put.keepLease) return data.newest(put.key)?.lease ?? 0;
   if (put.lease.length > 0) return leases.find(put.lease);
-  return put.ttlMs > 0 ? leases.createPrivate(put.ttlMs, timeMs) : 0;
+  return put.ttlMs > 0 ? leases.createPrivate(put.ttlMs, wallTimeMs) : 0;
 }
 
 /** Adds to a decimal integer, or to 0 if `value` is missing. Returns null unless both it and the sum are safe integers. */

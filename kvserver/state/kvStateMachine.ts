@@ -1,4 +1,10 @@
-import { getLogTime, isForStateMachine, UnknownCommandError } from "../../cluster/commandHead.js";
+import {
+  getLogTime,
+  getWallTime,
+  hasHead,
+  isForStateMachine,
+  UnknownCommandError,
+} from "../../cluster/commandHead.js";
 import type { PartHash, RawStateMachine, SnapshotKind } from "../../cluster/rawStateMachine.js";
 import { bytesPerKey, keysPerStep, runToEnd, type Job } from "../../lib/scheduler.js";
 import { noBytes } from "../../lib/bytes.js";
@@ -182,6 +188,8 @@ export class KvStateMachine implements RawStateMachine<Output | BatchOutput> {
     index: number,
     output: Output | BatchOutput | null,
   ): PackedOutcome | Job<PackedOutcome> {
+    if (hasHead(command) && this.leases.nextKeyDeadlineMs <= getWallTime(command))
+      return this.#applyAfterExpiry(command, index, output);
     if (command[0] === writeKind) return this.#applyWrite(command, index, output as Output | null);
     if (command[0] === batchKind)
       return this.#applyBatch(command, index, output as BatchOutput | null);
@@ -196,6 +204,17 @@ export class KvStateMachine implements RawStateMachine<Output | BatchOutput> {
   /** Returns a copy of the value, or undefined. */
   get(key: Uint8Array): Uint8Array | undefined {
     return this.data.get(key);
+  }
+
+  /** A command never sees a key that was due when the leader appended it. */
+  *#applyAfterExpiry(
+    command: Uint8Array,
+    index: number,
+    output: Output | BatchOutput | null,
+  ): Job<PackedOutcome> {
+    yield* this.leases.expireKeys(getWallTime(command), this.data);
+    const started = this.begin(command, index, output);
+    return typeof started === "number" ? started : yield* started;
   }
 
   #applyWrite(
@@ -254,7 +273,7 @@ export class KvStateMachine implements RawStateMachine<Output | BatchOutput> {
     const evaluation = new Evaluation({
       state: this,
       revision: this.data.revision,
-      timeMs: this.logTimeMs,
+      timeMs: getWallTime(command),
       output,
       maxPageBytes: Infinity,
       limits: getWriteLimits(command),
@@ -267,7 +286,7 @@ export class KvStateMachine implements RawStateMachine<Output | BatchOutput> {
     if (outcome === Outcome.ok || outcome === Outcome.comparedFalse) {
       // Leases have an owner even while access control is disabled, so that they are protected once it is enabled.
       const owner = user.name || (decodeCredential(getWriteCredential(command))?.name ?? "");
-      yield* applyWrites(evaluation.writes, this, this.logTimeMs, owner);
+      yield* applyWrites(evaluation.writes, this, this.logTimeMs, getWallTime(command), owner);
     }
     return this.#commitWrite(outcome);
   }

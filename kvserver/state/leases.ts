@@ -39,16 +39,18 @@ const minCapacity = 16;
  * The store records each key's lease as a handle, which is even for private leases. Handles differ between replicas and
  * are never visible to clients.
  *
- * Every lease has one deadline on the log clock (see `LogClock`).
+ * The deadline of a private lease is a wall time, so downtime counts. That of a shared lease is a log time (see
+ * `LogClock`), because its owner can't renew it during downtime, and no wall clock may decide who holds a lock.
  */
 export class LeaseTable implements LeaseListener {
-  readonly #maxExpiredKeysPerEntry: number;
+  readonly #maxExpiredKeysPerRevision: number;
   readonly #shared = new SharedLeases();
-  /**
-   * All deadlines, by handle. Ties are broken in the same way on all replicas: shared leases come first, in grant order,
-   * then private leases by their key's create revision.
-   */
+  /** The deadlines of shared leases, by handle. All replicas break ties by grant order. */
   readonly #deadlines = new DeadlineHeap();
+  /** The deadlines of private leases, by handle. All replicas break ties by the key's create revision. */
+  readonly #keyDeadlines = new DeadlineHeap();
+  /** The earliest deadline of the keys whose expiry is not committed yet. Reads still see them. */
+  #expiringMs = Infinity;
   #nextGrantOrder = Number.MIN_SAFE_INTEGER;
   /** Maps a private lease's row to its key's skip list node. */
   #nodes = new Int32Array(minCapacity);
@@ -57,8 +59,8 @@ export class LeaseTable implements LeaseListener {
   /** Counts the leases and keys that jobs have visited. */
   #work = 0;
 
-  constructor(maxExpiredKeysPerEntry: number = replicated.maxExpiredKeysPerEntry) {
-    this.#maxExpiredKeysPerEntry = maxExpiredKeysPerEntry;
+  constructor(maxExpiredKeysPerRevision: number = replicated.maxExpiredKeysPerRevision) {
+    this.#maxExpiredKeysPerRevision = maxExpiredKeysPerRevision;
   }
 
   get sharedCount(): number {
@@ -66,12 +68,17 @@ export class LeaseTable implements LeaseListener {
   }
 
   get privateCount(): number {
-    return this.#deadlines.size - this.#shared.size;
+    return this.#keyDeadlines.size;
   }
 
-  /** The earliest deadline of any lease, or Infinity. */
+  /** The earliest deadline of any shared lease, or Infinity. */
   get nextDeadlineMs(): number {
     return this.#deadlines.firstMs;
+  }
+
+  /** The earliest deadline of any private lease, or Infinity. */
+  get nextKeyDeadlineMs(): number {
+    return Math.min(this.#expiringMs, this.#keyDeadlines.firstMs);
   }
 
   /** Returns the handle of the shared lease `id`, or 0. */
@@ -95,15 +102,15 @@ export class LeaseTable implements LeaseListener {
       : noBytes;
   }
 
-  /** Returns the log time at which a lease expires. */
+  /** Returns the time at which a lease expires, on its clock. */
   deadlineMs(lease: number): number {
-    return this.#deadlines.deadlineMs(lease);
+    return this.#getHeap(lease).deadlineMs(lease);
   }
 
-  /** Returns a lease's remaining lifetime at log time `timeMs`. At least 1, because it has not been removed yet. */
+  /** Returns a lease's remaining lifetime at `timeMs` on its clock. At least 1, because it has not been removed yet. */
   leftMs(lease: number, timeMs: number): number {
     // An expiring private lease leaves the heap some steps before its key is deleted.
-    return this.#deadlines.has(lease) ? Math.max(1, this.deadlineMs(lease) - timeMs) : 1;
+    return this.#getHeap(lease).has(lease) ? Math.max(1, this.deadlineMs(lease) - timeMs) : 1;
   }
 
   /** Returns a shared lease's TTL. */
@@ -146,8 +153,8 @@ export class LeaseTable implements LeaseListener {
   }
 
   /** Creates a private lease. The returned handle must be passed to the store's `put` immediately. */
-  createPrivate(ttlMs: number, timeMs: number): number {
-    return this.#addPrivate(deadlineAfter(timeMs, ttlMs));
+  createPrivate(ttlMs: number, wallTimeMs: number): number {
+    return this.#addPrivate(deadlineAfter(wallTimeMs, ttlMs));
   }
 
   /** Removes a shared lease and deletes its keys. Nothing else may modify the store until the job has finished. */
@@ -169,7 +176,7 @@ export class LeaseTable implements LeaseListener {
   }
 
   /**
-   * Applies a Lease entry: renews the listed leases, then removes the overdue ones by deadline. Leases beyond the
+   * Applies a Lease entry: renews the listed shared leases, then removes the overdue ones by deadline. Leases beyond the
    * per-entry limit are left for the next entry.
    * @param renewed shared lease IDs. Unknown ones are ignored.
    */
@@ -180,17 +187,26 @@ export class LeaseTable implements LeaseListener {
       if (this.#isStepFull()) yield;
     }
     let count = 0;
-    while (this.#deadlines.firstMs <= timeMs && count < this.#maxExpiredKeysPerEntry) {
+    while (this.#deadlines.firstMs <= timeMs && count < this.#maxExpiredKeysPerRevision) {
       const lease = this.#deadlines.first;
-      if (isSharedLease(lease)) {
-        count += Math.max(1, this.keyCount(lease));
-        yield* this.end(lease, store);
-      } else {
+      count += Math.max(1, this.keyCount(lease));
+      yield* this.end(lease, store);
+    }
+  }
+
+  /** Deletes all keys whose own TTL has passed, by deadline. Commits them in revisions of bounded size. */
+  *expireKeys(wallTimeMs: number, store: LeasedKeys & Pick<VersionedStore, "commit">): Job {
+    const isDue = (): boolean => this.#keyDeadlines.firstMs <= wallTimeMs;
+    while (isDue()) {
+      this.#expiringMs = this.#keyDeadlines.firstMs;
+      for (let count = 0; isDue() && count < this.#maxExpiredKeysPerRevision;) {
         const nodes = this.#takeFirst();
         count += nodes.length;
         yield* this.#deleteInOrder(nodes, store);
       }
+      store.commit();
     }
+    this.#expiringMs = Infinity;
   }
 
   // --- called by the store
@@ -198,12 +214,12 @@ export class LeaseTable implements LeaseListener {
   attached(lease: number, node: number, createRevision: number): void {
     if (isSharedLease(lease)) return this.#shared.attach(lease >> 1, node);
     this.#nodes[lease >> 1] = node;
-    this.#deadlines.set(lease, this.deadlineMs(lease), createRevision);
+    this.#keyDeadlines.set(lease, this.deadlineMs(lease), createRevision);
   }
 
   detached(lease: number, node: number): void {
     if (isSharedLease(lease)) return this.#shared.detach(lease >> 1, node);
-    this.#deadlines.remove(lease);
+    this.#keyDeadlines.remove(lease);
     this.#rowsFree.push(lease >> 1);
   }
 
@@ -213,12 +229,13 @@ export class LeaseTable implements LeaseListener {
     const shared = this.#shared.copy();
     const positions = shared.positions();
     const deadlineMs = this.#deadlines.copyDeadlines();
+    const keyDeadlineMs = this.#keyDeadlines.copyDeadlines();
     return {
       sharedCount: shared.size,
       shared: toRecords(shared, deadlineMs),
       referenceTo(lease) {
         if (lease === 0) return 0;
-        return isSharedLease(lease) ? -positions[lease >> 1]! : deadlineMs(lease);
+        return isSharedLease(lease) ? -positions[lease >> 1]! : keyDeadlineMs(lease);
       },
     };
   }
@@ -241,6 +258,10 @@ export class LeaseTable implements LeaseListener {
     return -reference <= this.#shared.size ? toSharedHandle(-reference) : -1;
   }
 
+  #getHeap(lease: number): DeadlineHeap {
+    return isSharedLease(lease) ? this.#deadlines : this.#keyDeadlines;
+  }
+
   #addShared(record: LeaseRecord, since: number): number {
     const lease = toSharedHandle(this.#shared.add(record, since));
     this.#deadlines.set(lease, record.deadlineMs, this.#nextGrantOrder++);
@@ -251,7 +272,7 @@ export class LeaseTable implements LeaseListener {
     const row = this.#rowsFree.pop() ?? this.#rows++;
     if (row === this.#nodes.length)
       this.#nodes = copyIntoLarger(this.#nodes, new Int32Array(this.#nodes.length * 2));
-    this.#deadlines.set(row << 1, deadlineMs);
+    this.#keyDeadlines.set(row << 1, deadlineMs);
     return row << 1;
   }
 
@@ -260,11 +281,11 @@ export class LeaseTable implements LeaseListener {
    * multiple keys with the same deadline.
    */
   #takeFirst(): number[] {
-    const { firstMs: deadlineMs, firstOrder: order } = this.#deadlines;
+    const { firstMs: deadlineMs, firstOrder: order } = this.#keyDeadlines;
     const nodes: number[] = [];
-    while (this.#deadlines.firstMs === deadlineMs && this.#deadlines.firstOrder === order) {
-      const lease = this.#deadlines.first;
-      this.#deadlines.remove(lease);
+    while (this.#keyDeadlines.firstMs === deadlineMs && this.#keyDeadlines.firstOrder === order) {
+      const lease = this.#keyDeadlines.first;
+      this.#keyDeadlines.remove(lease);
       nodes.push(this.#nodes[lease >> 1]!);
     }
     return nodes;

@@ -23,7 +23,7 @@ export interface RangeReaderConfig {
   readonly state: KeyValueState;
   /** The revision to read. The caller keeps it readable. */
   readonly revision: number;
-  /** The log time, for `KvEntry.ttlMs`. */
+  /** The wall time, for `KvEntry.ttlMs`. */
   readonly timeMs: number;
   readonly cost: Cost;
   /** Null to count the cost of the results without producing them. */

@@ -145,7 +145,7 @@ export interface KeyValueState {
   readonly leases: LeaseTable;
 }
 
-/** Converts a version to an entry with the same borrowed bytes. @param timeMs the log time, for `ttlMs`. */
+/** Converts a version to an entry with the same borrowed bytes. @param timeMs the wall time, for `ttlMs`. */
 export function toEntry(found: Version, state: KeyValueState, timeMs: number): KvEntry {
   const { key, value, createRevision, modRevision, version } = found;
   const lease = found.lease === 0 ? noBytes : state.leases.getIdForVersion(found);

@@ -3,7 +3,7 @@ import { SnapshotFormatError } from "../../cluster/rawStateMachine.js";
 import { getU32, joinHalves, putU32 } from "../../lib/bytes.js";
 import { replicated } from "../../proto/limits.js";
 import { clusterIdBytes, type ClusterVersion } from "../../raft/core/index.js";
-import { describeUnsupportedFormat, fileFormat } from "../../lib/fileFormat.js";
+import { describeUnsupportedFormat, fileFormat, firstBackupFormat } from "../../lib/fileFormat.js";
 import { freshBytes } from "../../lib/freshBytes.js";
 import type { SavedChange, SavedVersion, Version } from "../mvcc/versionedStore.js";
 import type { AccessRecord } from "./users/accessDocument.js";
@@ -14,6 +14,8 @@ import { maxLeaseIdBytes } from "./sharedLeases.js";
 
 export interface SnapshotHeader {
   readonly logTimeMs: number;
+  /** True in a backup of `firstBackupFormat`, where the deadlines of keys are log times. */
+  readonly lacksWallTime?: boolean;
   readonly sessionCount: number;
   readonly keyCount: number;
   /** Whether a record with the users and roles follows the header. */
@@ -51,7 +53,7 @@ const two32 = 2 ** 32;
 export function encodeHeader(header: SnapshotHeader): Uint8Array {
   const bytes = new Uint8Array(headerBytes);
   bytes.set(magic);
-  putU32(bytes, 8, fileFormat);
+  putU32(bytes, 8, header.lacksWallTime === true ? firstBackupFormat : fileFormat);
   putU32(bytes, 12, header.hasAccess ? 1 : 0);
   setInt64(bytes, 16, header.logTimeMs);
   setInt64(bytes, 24, header.sessionCount);
@@ -75,9 +77,11 @@ export function decodeHeader(bytes: Uint8Array): SnapshotHeader {
       "not a key-value snapshot: the data belongs to another application",
     );
   const format = getU32(bytes, 8);
-  if (format !== fileFormat) throw new SnapshotFormatError(describeUnsupportedFormat(format));
+  if (format !== fileFormat && format !== firstBackupFormat)
+    throw new SnapshotFormatError(describeUnsupportedFormat(format));
   const id = Uint8Array.from(bytes.subarray(40, 40 + clusterIdBytes));
   const header = {
+    lacksWallTime: format === firstBackupFormat,
     hasAccess: getU32(bytes, 12) === 1,
     logTimeMs: getInt64(bytes, 16),
     sessionCount: getInt64(bytes, 24),

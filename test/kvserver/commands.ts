@@ -1,5 +1,5 @@
 import { createHash } from "node:crypto";
-import { setLogTime } from "../../cluster/commandHead.js";
+import { setLogTime, setWallTime } from "../../cluster/commandHead.js";
 import { noBytes } from "../../lib/bytes.js";
 import { encodeBoostOp, type Op } from "../../kvserver/state/cpp/boostOp.js";
 import { toTxn } from "../../kvserver/state/cpp/opEntries.js";
@@ -9,6 +9,7 @@ import {
   SessionAction,
   type CostLimits,
 } from "../../kvserver/state/log/entries.js";
+import { encodeLeaseEntry } from "../../kvserver/state/log/leaseEntry.js";
 import { Evaluation } from "../../kvserver/state/transactionEvaluation.js";
 import { Output, type EncodedResult, type KeyValueState } from "../../kvserver/state/results.js";
 import { KvStateMachine } from "../../kvserver/state/kvStateMachine.js";
@@ -53,7 +54,7 @@ export function createCommand(
 
 export const noLimits: CostLimits = { maxKeys: 0xffff_ffff, maxBytes: 0xffff_ffff };
 
-/** Encodes a `KeyValue` write request as a log command. */
+/** Encodes a `KeyValue` write request as a log command, whose wall time equals its log time. */
 export function createWrite(
   request: Init<WriteRequest>,
   logTimeMs = 0,
@@ -61,7 +62,15 @@ export function createWrite(
   credential = noBytes,
 ): Uint8Array {
   const command = encodeWrite(encode(writeRequestCodec, request), credential, limits);
+  setWallTime(command, logTimeMs);
   setLogTime(command, logTimeMs);
+  return command;
+}
+
+/** Encodes a Lease entry, whose wall time equals its log time. */
+export function createLeaseEntry(timeMs: number, renewed: readonly Uint8Array[]): Uint8Array {
+  const command = encodeLeaseEntry(timeMs, renewed);
+  setWallTime(command, timeMs);
   return command;
 }
 

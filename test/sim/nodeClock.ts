@@ -2,6 +2,8 @@ import type { VirtualClock } from "../support/virtualClock.js";
 
 /** A node's local clock, which can drift, change its rate and jump forward. */
 export class NodeClock {
+  /** The error of the wall clock, which may be set in both directions. */
+  wallErrorMs = 0;
   readonly #clock: VirtualClock;
   #rate: number;
   /** The clock's reading and the simulated time at the last rate change. */
@@ -18,6 +20,10 @@ export class NodeClock {
   get now(): number {
     return this.#shown + (this.#clock.now - this.#since) * this.#rate;
   }
+
+  /** The Unix time in milliseconds. */
+  readonly wallClock = (): number =>
+    Math.floor(Date.UTC(2027, 0) + this.#clock.now + this.wallErrorMs);
 
   /** Converts `ms` on this clock to simulated time, at the current rate. */
   lasts(ms: number): number {

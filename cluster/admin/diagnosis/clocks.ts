@@ -12,7 +12,7 @@ const maxSkewMs = 2_000;
 const localClock: ClockOffset = { minMs: 0, maxMs: 0 };
 
 const impact =
-  "Raft, leases and TTLs do not depend on the wall clock, but certificate validation and the timestamps of logs and backups do";
+  "Raft, leases and locks do not depend on the wall clock, but the TTLs of keys, certificate validation and the timestamps of logs and backups do";
 
 /**
  * Reports clock skew. A node is flagged only if its clock deviates from a majority. Network latency is never mistaken

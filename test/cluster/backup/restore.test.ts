@@ -1,7 +1,7 @@
 import { mkdir } from "node:fs/promises";
 import path from "node:path";
 import { Etcd3 } from "etcd3";
-import { expect, test, vi } from "vitest";
+import { expect, onTestFinished, test, vi } from "vitest";
 import { Clerk } from "../../../clerk/index.js";
 import { command as restore } from "../../../cli/restore.js";
 import { KVDescriptor, WatchDescriptor } from "../../../kvserver/api/etcd/gen/services.js";
@@ -46,6 +46,18 @@ async function restoreFrom(old: InProcessCluster): Promise<string> {
   expect(restored).toMatchObject({ code: 0, err: "" });
   return dataDir;
 }
+
+test("a key's TTL keeps running in a backup", async () => {
+  const old = await startNodes(1);
+  await old.clerk().put("due", "", { ttlMs: 3_600_000 });
+  await old.clerk().put("later", "", { ttlMs: 3 * 3_600_000 });
+  await old.stopAll();
+  const { now } = Date;
+  const clock = vi.spyOn(Date, "now").mockImplementation(() => now() + 3_600_000);
+  onTestFinished(() => clock.mockRestore());
+  const restored = await startNodes(1, {}, { dataDir: await restoreFrom(old) });
+  expect(await restored.clerk().getMany(["due", "later"])).toEqual([undefined, ""]);
+});
 
 test("a restored cluster keeps its versions, leases and sessions, and gets a new history id", async () => {
   const old = await startNodes(1);

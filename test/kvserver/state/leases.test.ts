@@ -13,8 +13,8 @@ class LeasedStore {
   readonly leases: LeaseTable;
   readonly data: ModelStore;
 
-  constructor(maxExpiredKeysPerEntry?: number) {
-    this.leases = new LeaseTable(maxExpiredKeysPerEntry);
+  constructor(maxExpiredKeysPerRevision?: number) {
+    this.leases = new LeaseTable(maxExpiredKeysPerRevision);
     this.data = new ModelStore(this.leases);
     this.data.enableRevisions();
   }
@@ -31,6 +31,7 @@ class LeasedStore {
   /** Applies a Lease entry that renews `ids`, and returns the deleted keys in order. */
   expire(timeMs: number, ...ids: string[]): string[] {
     const before = this.data.revision;
+    runToEnd(this.leases.expireKeys(timeMs, this.data));
     runToEnd(this.leases.renewAndExpire(ids.map(bytes), timeMs, this.data));
     this.data.commit();
     const changes = this.data.changes(before);
@@ -41,8 +42,8 @@ class LeasedStore {
   }
 
   /** Returns a copy restored from a snapshot. */
-  restored(maxExpiredKeysPerEntry?: number): LeasedStore {
-    const restored = new LeasedStore(maxExpiredKeysPerEntry);
+  restored(maxExpiredKeysPerRevision?: number): LeasedStore {
+    const restored = new LeasedStore(maxExpiredKeysPerRevision);
     const snapshot = this.leases.snapshot();
     for (const lease of snapshot.shared) restored.leases.restoreShared(lease);
     // Insert in creation order, because the restored store assigns its own revisions.
@@ -96,13 +97,13 @@ test("an append keeps the TTL", () => {
   expect(store.expire(1000)).toEqual(["a"]);
 });
 
-test("one entry expires a bounded number of keys, even if all have the same deadline", () => {
+test("one revision expires a bounded number of keys, even if all have the same deadline", () => {
   const store = new LeasedStore(2);
   for (const [key, ttl] of Object.entries({ e: 30, d: 20, b: 20, c: 20, a: 10, f: 40 }))
     store.putFor(key, ttl);
-  expect(store.expire(30)).toEqual(["a", "d"]);
-  expect(store.expire(30)).toEqual(["b", "c"]);
-  expect(store.expire(30)).toEqual(["e"]);
+  const { revision } = store.data;
+  expect(store.expire(30)).toEqual(["a", "d", "b", "c", "e"]);
+  expect(store.data.revision).toBe(revision + 3);
   expect(store.expire(30)).toEqual([]);
 });
 

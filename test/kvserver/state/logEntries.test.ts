@@ -6,12 +6,17 @@ import {
   encodeSession,
   type SessionAction,
 } from "../../../kvserver/state/log/entries.js";
-import { encodeLeaseEntry } from "../../../kvserver/state/log/leaseEntry.js";
 import { KvStateMachine } from "../../../kvserver/state/kvStateMachine.js";
 import { unpackOutcome } from "../../../kvserver/state/packedOutcome.js";
 import { Outcome, type KvOperation, type WriteRequest } from "../../../proto/keyValue.js";
 import type { Init } from "../../../proto/keyValueCodecs.js";
-import { bytes, createWrite, machineOfVersion2, stateDigest } from "../commands.js";
+import {
+  bytes,
+  createLeaseEntry,
+  createWrite,
+  machineOfVersion2,
+  stateDigest,
+} from "../commands.js";
 
 const put = (operation: Init<KvOperation>): Init<WriteRequest> => ({ operations: [operation] });
 
@@ -30,13 +35,13 @@ test("a replica stops on an unknown entry, because its peers have applied it", (
   expect(storageExitCode(new UnknownCommandError(1))).toBe(65);
 });
 
-test("a TTL starts at the log time even if the entry's timestamp is older", () => {
+test("a key's TTL starts at the entry's wall time, even if that has gone backwards", () => {
   const machine = machineOfVersion2();
   machine.apply(createWrite(put({ key: bytes("a") }), 1000), 1);
   machine.apply(createWrite(put({ key: bytes("b"), ttlMs: 500 }), 0), 2);
-  machine.apply(encodeLeaseEntry(1499, []), 3);
+  machine.apply(createLeaseEntry(499, []), 3);
   expect(machine.keyCount).toBe(2);
-  machine.apply(encodeLeaseEntry(1500, []), 4);
+  machine.apply(createLeaseEntry(500, []), 4);
   expect(machine.keyCount).toBe(1);
 });
 

@@ -79,6 +79,11 @@ export class StateModel {
 
   renewAndExpire(ids: readonly string[], timeMs: number): void {
     this.timeMs = Math.max(this.timeMs, timeMs);
+    const unexpired = [...this.#state].filter(([name, item]) => {
+      const { deadlineMs } = this.#pairOf(name, item);
+      return deadlineMs === 0 || deadlineMs > this.timeMs;
+    });
+    if (unexpired.length < this.#state.size) this.#become(new Map(unexpired));
     const state = new Map(this.#state);
     const leases = new Map(this.#leases);
     for (const [id, { ttlMs, renewedMs }] of this.#leases) {
@@ -87,10 +92,6 @@ export class StateModel {
       if (fromMs + ttlMs > this.timeMs) continue;
       leases.delete(id);
       deleteLeased(Buffer.from(id, "latin1"), state);
-    }
-    for (const [name, item] of this.#state) {
-      const { deadlineMs } = this.#pairOf(name, item);
-      if (deadlineMs > 0 && deadlineMs <= this.timeMs) state.delete(name);
     }
     this.#leases = leases;
     this.#become(state.size === this.#state.size ? this.#state : state);

@@ -234,7 +234,7 @@ describe("a corrupt snapshot", () => {
   const pairAt = valid.length - (linkedHeadBytes + "k1v1".length);
   test.each([
     ["a wrong magic number", 0, [0x58], /not a key-value snapshot/],
-    ["a later format", 8, [9], /format 9 .* newer release/],
+    ["a later format", 8, [99], /format 99 .* newer release/],
     ["an earlier format", 8, [2], /pre-release build/],
     ["too many sessions", 24, [0xff, 0xff, 0xff], /session count/],
     ["a negative key count", 39, [0x80], /number|key count/],

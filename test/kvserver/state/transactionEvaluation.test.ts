@@ -4,7 +4,6 @@ import * as fc from "fast-check";
 import { test } from "vitest";
 import { unrestrictedUser } from "../../../kvserver/state/users/users.js";
 import type { CostLimits } from "../../../kvserver/state/log/entries.js";
-import { encodeLeaseEntry } from "../../../kvserver/state/log/leaseEntry.js";
 import { hasResults, listOperations } from "../../../kvserver/state/log/operationRules.js";
 import { checkWrite } from "../../../kvserver/requests/validation.js";
 import { Evaluation } from "../../../kvserver/state/transactionEvaluation.js";
@@ -33,7 +32,14 @@ import { writeResultEntry, type Init } from "../../../proto/keyValueCodecs.js";
 import { toReceivedWrite } from "../../../proto/writeRequestCodec.js";
 import type { ExpectedResult } from "../../support/linearizability/revisions/transactionModel.js";
 import { getSampleSize, isThorough } from "../../support/thorough.js";
-import { bytes, createWrite, decodedResults, evaluate, machineOfVersion2 } from "../commands.js";
+import {
+  bytes,
+  createLeaseEntry,
+  createWrite,
+  decodedResults,
+  evaluate,
+  machineOfVersion2,
+} from "../commands.js";
 import { StateModel } from "./stateModel.js";
 
 const oneOf = (...texts: string[]): fc.Arbitrary<Uint8Array> =>
@@ -160,7 +166,7 @@ class Replicas {
 
   expire(renewed: string[], laterMs: number): void {
     const timeMs = this.model.timeMs + laterMs;
-    for (const each of this.#all) each.apply(encodeLeaseEntry(timeMs, renewed.map(bytes)), 1);
+    for (const each of this.#all) each.apply(createLeaseEntry(timeMs, renewed.map(bytes)), 1);
     this.model.renewAndExpire(renewed, timeMs);
   }
 

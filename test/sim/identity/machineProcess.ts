@@ -90,7 +90,8 @@ export class MachineProcess implements SimProcess {
     };
     const application: Application<KvServer> = {
       name: "kv",
-      createServer: (config) => new KvServer(config),
+      createServer: (config) =>
+        new KvServer({ ...config, wallClock: () => Math.floor(environment.now()) }),
       choosePeerMode: async () => ({
         ...nativePeerMode,
         createRaftService: (raft) =>

@@ -142,6 +142,7 @@ export class ReplicaProcess implements SimProcess {
       },
       log: silentLogger,
       version: "",
+      wallClock: () => Math.floor(environment.now()),
       simulation: {
         environment,
         storage: { fs, schedule: environment.schedule, every: () => () => {} },

@@ -5,8 +5,9 @@ import {
   Outcome,
   type KeepAliveReply,
   type KvOperation,
+  type ReadRequest,
 } from "../../../proto/keyValue.js";
-import { keepAliveMethod, writeMethod } from "../../../proto/keyValueCodecs.js";
+import { keepAliveMethod, readMethod, writeMethod } from "../../../proto/keyValueCodecs.js";
 import { replicated } from "../../../proto/limits.js";
 import { nativeVersion } from "../../../raft/core/clusterVersions.js";
 import { Raft } from "../../../raft/raft.js";
@@ -144,6 +145,93 @@ test("a key expires after its TTL, at the same revision on all nodes", async () 
   for (const history of histories) expect(history).toEqual(histories[0]);
 });
 
+const hourMs = 3_600_000;
+
+/** Sets the wall clocks ahead, which is all that a node notices of a sleep. */
+function setWallError(ms: number, nodes: readonly SimServer[] = cluster.nodes): void {
+  for (const { clock } of nodes) clock.wallErrorMs = ms;
+}
+
+async function isServed(
+  node: SimServer,
+  key: string,
+  consistency: Partial<ReadRequest>,
+): Promise<boolean> {
+  let count: number | undefined;
+  const request = encode(readMethod.request, { ...consistency, reads: [{ key: bytes(key) }] });
+  node.serve(readMethod, request, (reply) => {
+    count = readMethod.response.decode(reply!).results[0]!.entries.length;
+  });
+  await expectWithin(2000, () => count !== undefined);
+  return count === 1;
+}
+
+/** Leaves more overdue keys than one revision deletes. The key "last" is the last of them. */
+async function sleepPastDeadlines(): Promise<void> {
+  await start(3);
+  for (const prefix of ["a", "b", "c"])
+    await write(...Array.from({ length: 600 }, (_, i) => putFor(prefix + i, 15_000)));
+  await write(putFor("last", 16_000));
+  await advance(5000);
+  setWallError(hourMs);
+  expect(cluster.nodes.every((node) => has(node, "last"))).toBe(true);
+}
+
+test.each([
+  ["linearizable", { anyNode: true }],
+  ["bounded-staleness", { maxAgeMs: hourMs }],
+  ["stale", { stale: true }],
+])("after a sleep, a %s read finds no overdue key", async (_, consistency) => {
+  for (const id of [0, 1]) {
+    await sleepPastDeadlines();
+    expect(await isServed(cluster.node(id)!, "last", consistency)).toBe(false);
+  }
+});
+
+test("after a sleep, a write finds no overdue key", async () => {
+  await sleepPastDeadlines();
+  await write({ kind: OperationKind.add, key: bytes("last"), number: 1 });
+  expect(leader().data.size).toBe(1);
+});
+
+test("a stale read needs no quorum even if keys are overdue", async () => {
+  await sleepPastDeadlines();
+  pauseFollowers();
+  expect(await isServed(leader(), "last", { stale: true })).toBe(true);
+});
+
+test("a follower whose wall clock is ahead serves reads, and expires nothing", async () => {
+  await start(3);
+  await write(putFor("a", 15_000));
+  const follower = cluster.node(1)!;
+  setWallError(hourMs, [follower]);
+  const getProposers = recordProposals();
+  for (let i = 0; i < 10; i++) expect(await isServed(follower, "a", { anyNode: true })).toBe(true);
+  expect(getProposers()).toHaveLength(1);
+});
+
+test("a wrong wall clock affects neither leases nor later keys", async () => {
+  await start();
+  await write(putFor("early", 15_000), ...grant("L", 15_000, "leased"));
+  setWallError(hourMs);
+  await expectWithin(1000, ended("early"));
+  setWallError(0);
+  await write(putFor("a", 3000));
+  await advance(2980);
+  expect(has(leader(), "a")).toBe(true);
+  await expectWithin(1000, ended("a"));
+  expect(has(leader(), "leased")).toBe(true);
+});
+
+test("nothing is proposed for a key until it is due", async () => {
+  await start(3);
+  await write(putFor("a", 60_000));
+  const getProposers = recordProposals();
+  await advance(59_900);
+  expect(getProposers()).toHaveLength(0);
+  await expectWithin(1000, ended("a"));
+});
+
 test("a lease that is not renewed expires with its keys after its TTL", async () => {
   await start();
   await write(...grant("L", 5000, "a", "b"));
@@ -182,7 +270,7 @@ test("a pause does not extend a lease that is renewed right after it", async () 
 });
 
 test("many keys with the same deadline expire within a second", async () => {
-  vi.spyOn(replicated, "maxExpiredKeysPerEntry", "get").mockReturnValue(10 as never);
+  vi.spyOn(replicated, "maxExpiredKeysPerRevision", "get").mockReturnValue(10 as never);
   await start();
   await write(...Array.from({ length: 1000 }, (_, i) => putFor(`${i}`, 2000 + (i % 10))));
   await advance(2010);

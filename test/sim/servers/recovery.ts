@@ -42,12 +42,19 @@ export async function checkServesAgain(cluster: ClusterWithClients): Promise<voi
   await checkServes(cluster, cluster.members, (server) => !server.isJoining);
 }
 
-/** Checks that all leases and keys with a TTL expire after the clients stop renewing them. */
-export async function checkLeasesExpire(cluster: ClusterWithClients): Promise<void> {
+/**
+ * Checks that all leases and keys with a TTL expire after the clients stop renewing them.
+ * @param maxWallErrorMs how far ahead a wall clock may have been, which delays the keys that were written then.
+ */
+export async function checkLeasesExpire(
+  cluster: ClusterWithClients,
+  maxWallErrorMs: number,
+): Promise<void> {
   const { clients } = cluster.kind;
   // A pending operation may still create a lease.
   await cluster.runForAsync(maxRecoveryMs, () => clients.every((client) => !client.isWaiting));
   for (const client of clients) void client.endLease();
+  for (const { clock } of cluster.nodes) clock.wallErrorMs = maxWallErrorMs;
   const haveExpired = (): boolean => cluster.members.every(({ leases }) => leases === 0);
   await cluster.runUntilOrFail("leases did not expire", maxRecoveryMs, haveExpired);
 }

@@ -189,7 +189,8 @@ export class ServerProcess implements SimProcess {
       ...(initialMembers && { members: initialMembers }),
       connect: (member) => this.#peer(member.id),
     });
-    const kvServer = new KvServer({ raft, persister, options: tuning.kv, environment });
+    const { wallClock } = server.clock;
+    const kvServer = new KvServer({ raft, persister, options: tuning.kv, environment, wallClock });
     raft.onFailure = (error) => this.#failed(error);
     kvServer.onFailure = (error) => this.#failed(error);
     kvServer.onApplied = (index, machine) => {

@@ -182,6 +182,8 @@ export class Servers implements NodeKind<SimServer> {
         // The log clock can't tell a short leap from elapsed time, so it counts as excessive drift.
         if (ms <= maxGapMs) this.#context.referee.clocksAreGood = false;
         server.clock.leap(ms);
+        // Locks must exclude whatever the wall clocks show.
+        server.clock.wallErrorMs = faults.prng.pick([-ms, 0, ms]);
       },
     }[name];
     if (inject === undefined) throw new Error(`unknown fault: ${name}`);
@@ -241,7 +243,7 @@ export class Servers implements NodeKind<SimServer> {
     if (cluster.hasMemberChanges) await checkMembersSettle(cluster);
     await checkServesAgain(cluster);
     if (cluster.tuning.steady !== null) await checkSteadyLoad(cluster, this.#slowestLink);
-    await checkLeasesExpire(cluster);
+    await checkLeasesExpire(cluster, Math.max(...leapsMs));
     await cluster.runForAsync(maxWatcherMs, () =>
       watchers.every(({ revision }) => revision === this.#changes.revision),
     );

@@ -20,6 +20,8 @@ import { bytes as bytesCodec } from "../../../clerk/codecs.js";
 
 export const fixturesDir = "test/system/formats/fixtures";
 export const dayMs = 24 * 3_600_000;
+/** The TTL of keys, which keeps running after the fixtures have been written. */
+export const centuryMs = 36_500 * dayMs;
 export const root = { user: "root", password: "the token of root in the format fixtures" };
 export const alice = { user: "alice", password: "the password of alice" };
 export const smallFiles = { segmentBytes: 65_536, diskReserveBytes: 0 };

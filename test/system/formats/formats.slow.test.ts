@@ -44,6 +44,7 @@ import {
 import {
   alice,
   callAsRoot,
+  centuryMs,
   dayMs,
   fixturesDir,
   Journal,
@@ -64,7 +65,11 @@ const settings = { ...smallFiles, requestTimeoutMs: waitTimeoutMs };
 const toBytes = ({ hex }: RecordedFrame): Buffer => Buffer.from(hex, "hex");
 
 /** Checks what a data directory and a backup both hold. */
-async function expectStore(cluster: InProcessCluster, expected: Expected): Promise<void> {
+async function expectStore(
+  cluster: InProcessCluster,
+  expected: Expected,
+  keyTtlMs = centuryMs,
+): Promise<void> {
   const clerk = cluster.clerk({ ...patient, login: root });
   expect(await listKeys(clerk)).toEqual(expected.keys);
   expect(await readClusterSettings(cluster.node(0))).toMatchObject(expected.settings);
@@ -91,16 +96,21 @@ async function expectStore(cluster: InProcessCluster, expected: Expected): Promi
     expect(await clerk.get(`${round}/once`)).toBe("x");
   }
 
-  // TTLs follow the log's clock, which has not run since the fixtures were written.
+  // Leases follow the log's clock, which has not run since the fixtures were written.
   const count = async (name: string): Promise<number> =>
     (await clerk.getMany(rounds.map((round) => `${round}/${name}`))).filter(Boolean).length;
-  await cluster.advanceTime(2 * dayMs);
-  expect([await count("expiring"), await count("leased")]).toEqual([0, rounds.length]);
+  await cluster.advanceTime(0.9 * dayMs);
+  expect(await count("expiring")).toBe(rounds.length);
+  await cluster.advanceTime(dayMs);
+  expect(await count("expiring")).toBe(keyTtlMs > dayMs ? rounds.length : 0);
+  expect(await count("leased")).toBe(rounds.length);
   const leases = [bytes(`${rounds[0]}/lease`)];
   const renewed = await callAsRoot(cluster.node(0), KeyValueMethods.KeepAlive, { leases });
   expect(renewed.ttl_ms).toEqual([3 * dayMs]);
   await cluster.advanceTime(2 * dayMs);
   expect(await count("leased")).toBe(1);
+  await cluster.advanceTime(2 * keyTtlMs);
+  expect(await count("expiring")).toBe(0);
 }
 
 /** Checks a node's own copy of the keys. */
@@ -237,7 +247,7 @@ describe("the first backups", () => {
 
   test("restore a store", async () => {
     const dataDir = await restoreBackup(`${directory}/cluster.backup`);
-    await expectStore(await startNodes(1, settings, { dataDir }), expected);
+    await expectStore(await startNodes(1, settings, { dataDir }), expected, dayMs);
   });
 
   test("restore a custom state machine", async () => {

@@ -28,6 +28,7 @@ import { Recorder, writeCapture } from "./capture.js";
 import {
   alice,
   callAsRoot,
+  centuryMs,
   dayMs,
   fixturesDir,
   Journal,
@@ -72,7 +73,7 @@ async function writeRound(cluster: InProcessCluster, clerk: Clerk, round: string
   // The first write is sent alone, and the others as a batch.
   await Promise.all(["deleted/1", "deleted/2", "batched"].map((name) => keys.put(name, "1")));
   await keys.deleteRange({ prefix: "deleted/" });
-  await keys.put("expiring", "in a day", { ttlMs: dayMs });
+  await keys.put("expiring", "in a century", { ttlMs: centuryMs });
   await keys.put("expired", "at once", { ttlMs: 1 });
   await eventually("the expiry", async () => (await keys.get("expired")) === undefined);
   await keys.lock("lock", { ttlMs: 20 * dayMs });
