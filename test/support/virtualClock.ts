@@ -138,6 +138,9 @@ export class VirtualEnvironment implements ClerkEnvironment {
   }
 }
 
+/** A simulation replaces the global with one that runs only while virtual time passes. */
+const { setImmediate } = globalThis;
+
 /** Resolves once the microtask queue is drained. */
 export function settled(): Promise<void> {
   return new Promise((resolve) => setImmediate(resolve));

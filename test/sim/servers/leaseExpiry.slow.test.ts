@@ -28,7 +28,10 @@ const advance = (ms: number) => cluster.runForAsync(ms);
 const has = (node: SimServer, key: string): boolean => node.data.has(bytes(key));
 const ended = (key: string) => () => cluster.nodes.every((node) => !has(node, key));
 
-afterEach(() => void vi.restoreAllMocks());
+afterEach(async () => {
+  vi.restoreAllMocks();
+  await cluster.kind.tearDown();
+});
 
 /** Starts a cluster led by node 0. Its election timeouts are so long that only `elect` changes the leader. */
 async function start(nodes = 1, seed = 1): Promise<void> {
