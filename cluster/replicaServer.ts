@@ -1,5 +1,6 @@
 import { realEnvironment, type RaftEnvironment } from "../lib/environment.js";
 import { guardLogger, type Logger } from "../lib/logger.js";
+import { dateNow } from "../lib/timers.js";
 import type { mprpc } from "../proto/index.js";
 import { ApplyChan } from "../raft/applyChan.js";
 import type { Persister } from "../raft/persister/persister.js";
@@ -38,7 +39,7 @@ export interface ReplicaServerConfig<Options = ReplicaOptions> extends Partial<
   readonly persister: Persister;
   readonly options?: Partial<Options>;
   readonly environment?: RaftEnvironment;
-  /** Returns the Unix time in integer milliseconds, which the TTLs of keys follow. Default: `Date.now`. */
+  /** Returns the Unix time in integer milliseconds, which the TTLs of keys follow. Default: the system clock. */
   readonly wallClock?: (() => number) | undefined;
   readonly log?: Logger;
   /** Audit log for administrative changes, denied requests and failed logins. Default: `log`. */
@@ -98,7 +99,7 @@ export abstract class ReplicaServer<
     options: Options,
     factory: StateMachineFactory<Machine>,
   ) {
-    const { raft, persister, environment = realEnvironment, wallClock = Date.now } = config;
+    const { raft, persister, environment = realEnvironment, wallClock = dateNow } = config;
     const log = guardLogger(config.log);
     this.raft = raft;
     this.persister = persister;

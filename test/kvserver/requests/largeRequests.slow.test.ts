@@ -135,9 +135,10 @@ describe("a write that takes several steps", () => {
     const isExpiring = () => getData().revision > created && getData().size < 2 * keyCount;
     const paused = pauseJob("apply", isExpiring);
     const puts = Array.from({ length: keyCount }, (_, i) => ({ key: bytes(`t${i}`), ttlMs: 1 }));
-    await client.txn({ operations: puts });
+    const { revision } = await client.txn({ operations: puts });
     await paused;
-    const { results } = await client.range({ key: bytes("t999") }, { stale: true });
+    // On a slow machine, a read of the latest revision would wait for the overdue keys.
+    const { results } = await client.range({ key: bytes("t999") }, { stale: true, revision });
     expect(results![0]!.entries).toMatchObject([{ ttlMs: 1 }]);
   });
 
