@@ -35,7 +35,7 @@ function readAsDocumented(backup: Uint8Array): {
 } {
   const view = Buffer.from(backup);
   expect(view.subarray(0, 8).toString()).toBe("KVBACKUP");
-  expect(view.readUInt32LE(8)).toBe(8);
+  expect(view.readUInt32LE(8)).toBe(9);
   let crc = view.readUInt32LE(60);
   expect(crc).toBe(crc32(view, 0, 60));
   const payloads = [];
@@ -61,7 +61,7 @@ function readAsDocumented(backup: Uint8Array): {
   const payload = Buffer.concat(payloads.slice(1));
   const pairs = [];
   // These states have no users, leases or changes.
-  expect(payload.subarray(0, 12).toString()).toBe("KVSTATE\n\x08\0\0\0");
+  expect(payload.subarray(0, 12).toString()).toBe("KVSTATE\n\x09\0\0\0");
   expect([payload.readBigUInt64LE(80), payload.readBigUInt64LE(88)]).toEqual([0n, 0n]);
   let p = 120;
   for (let sessions = payload.readUInt32LE(24); sessions > 0; sessions--)
