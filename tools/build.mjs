@@ -166,7 +166,9 @@ async function buildEntryPoints() {
   copyGenerated("dist/cjs");
   pruneDeclarations(entryPoints);
 
-  const names = [...entryPoints, ...programs];
+  // On `import`, Node.js scans an entry point's whole text for exports, so keep this code out of the main one.
+  const separate = ["embed/startNode", "embed/startReplica"];
+  const names = [...entryPoints, ...programs, ...separate];
   const chunks = await buildChunks({
     input: Object.fromEntries(names.map((name) => [name, `./dist/${name}.js`])),
     external: (id) => id.endsWith(".cjs") || !(id.startsWith(".") || path.isAbsolute(id)),
