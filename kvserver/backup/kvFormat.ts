@@ -101,7 +101,7 @@ function renewHeader(header: SnapshotHeader, successor: Successor): SnapshotHead
   const revision = chooseRevision(header.revision, successor);
   const clusterVersion = successor.succeed(header.clusterVersion, revision);
   // The history starts there too, so that a read or watch at a lost revision fails instead of returning other data.
-  return { ...header, clusterVersion, revision, compactedRevision: revision, lacksWallTime: false };
+  return { ...header, lacksWallTime: false, clusterVersion, revision, compactedRevision: revision };
 }
 
 /**
