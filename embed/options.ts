@@ -164,7 +164,7 @@ function normalize(option: string, text: unknown): string {
   throw new ConfigError(option, 0, problem);
 }
 
-/** Also refuses a framework's build output. The standalone server of Next.js makes that its working directory. */
+/** Also rejects a framework's build output. The standalone server of Next.js makes that its working directory. */
 function resolveDurablePath(option: string, directory: unknown): string {
   const resolved = resolvePath(option, directory);
   const names = [resolved, findRealAncestor(resolved)].flatMap((it) => it.split(path.sep));
