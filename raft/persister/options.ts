@@ -7,7 +7,7 @@ export const storageTable = {
     16 * MiB,
     64 * KiB,
     1024 * MiB,
-    "Size of a WAL segment. The next segment is preallocated in the background.",
+    "Size of a WAL segment. The segments of a new log start at 1 MiB and double up to this size. The next segment is preallocated in the background.",
   ),
   /** Maximum size of a WAL record. A larger record on disk is treated as corruption. */
   maxRecordBytes: 32 * MiB,

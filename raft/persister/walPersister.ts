@@ -73,7 +73,7 @@ type Settings = StorageOptions & Required<WalPersisterOptions> & { readonly guar
 const neededNames = /^(identity|member|wal-\w+\.log|snapshot-\w+-\w+)((\.\w+)?\.tmp)?$/;
 
 const firstSequence = 1;
-/** Fraction of a segment that must be filled before the next is preallocated, by node ID. See `prepareFromBytes`. */
+/** Fraction of a segment that must be filled before the next is preallocated, by node ID. See `getPrepareShare`. */
 const prepareShares = [3 / 8, 1 / 2, 1 / 4, 7 / 16, 5 / 16];
 /** Sparse segments are used only if the free space is at least this multiple of the reserve. */
 const ampleSpaceFactor = 4;
@@ -292,7 +292,7 @@ export class WalPersister implements Persister {
         ...settings,
         diskIsBusy,
         hasAmpleDiskSpace,
-        prepareFromBytes: prepareFromBytes(settings),
+        prepareShare: getPrepareShare(settings),
       };
       const { position, index } = found;
       const wal = new Wal(storageId, position, index, files, settings.syncPolicy, latch, options);
@@ -403,7 +403,7 @@ async function beginLog(
       ...settings,
       diskIsBusy: () => false,
       hasAmpleDiskSpace: () => true,
-      prepareFromBytes: segmentBytes,
+      prepareShare: 1,
     };
     const index = new LogIndex();
     const wal = new Wal(storageId, position, index, files, settings.syncPolicy, latch, options);
@@ -417,6 +417,6 @@ async function beginLog(
  * Preallocating a segment slows down a node's fsyncs. All nodes fill their logs at the same rate, so preallocation is
  * staggered by node ID to avoid slowing a majority at the same time.
  */
-function prepareFromBytes({ nodeId, segmentBytes }: Settings): number {
-  return segmentBytes * prepareShares[nodeId % prepareShares.length]!;
+function getPrepareShare({ nodeId }: Settings): number {
+  return prepareShares[nodeId % prepareShares.length]!;
 }

@@ -12,7 +12,12 @@ import {
   resetPayloadBytes,
   startPayloadBytes,
 } from "./record.js";
-import { type SegmentIdentity, segmentHeaderBytes, segmentIdentity } from "./segment.js";
+import {
+  getSegmentBytes,
+  type SegmentIdentity,
+  segmentHeaderBytes,
+  segmentIdentity,
+} from "./segment.js";
 
 /** Every segment reserves space for its seal record. */
 const sealBytes = recordBytes(0);
@@ -34,6 +39,8 @@ export interface BatchQueueOptions {
 export class BatchQueue {
   hardState: HardState;
   last: LogEnd;
+  /** The size of the current segment. */
+  capacityBytes: number;
 
   readonly #storageId: Uint8Array;
   readonly #segmentBytes: number;
@@ -51,6 +58,7 @@ export class BatchQueue {
     this.#segmentBytes = options.segmentBytes;
     this.#maxBatchBytes = options.maxBatchBytes;
     this.#segment = segmentIdentity(storageId, position.sequence);
+    this.capacityBytes = getSegmentBytes(this.sequence, this.#segmentBytes);
     this.#offset = position.offset;
     this.hardState = position.hardState;
     this.last = position.last;
@@ -118,7 +126,7 @@ export class BatchQueue {
   }
 
   #hasCapacity(bytes: number): boolean {
-    return this.#batch().end + bytes + sealBytes <= this.#segmentBytes;
+    return this.#batch().end + bytes + sealBytes <= this.capacityBytes;
   }
 
   #isFresh(): boolean {
@@ -138,6 +146,7 @@ export class BatchQueue {
     this.#detach(batch);
     this.#full.push(batch);
     this.#segment = segmentIdentity(this.#storageId, this.#segment.sequence + 1);
+    this.capacityBytes = getSegmentBytes(this.sequence, this.#segmentBytes);
     this.#offset = segmentHeaderBytes;
   }
 

@@ -5,7 +5,7 @@ import type { LogPosition } from "./batchQueue.js";
 import type { LogIndex } from "./logIndex.js";
 import { hasRecords, LogReader, type SegmentReading, tornSegment } from "./logReader.js";
 import type { ReplayedLog } from "./logReplay.js";
-import { segmentHeaderBytes } from "./segment.js";
+import { getSegmentBytes, segmentHeaderBytes } from "./segment.js";
 import { type SegmentFiles, writeZeros } from "./segmentFiles.js";
 
 const maxQuarantined = 9;
@@ -106,10 +106,11 @@ export class LogRecovery {
       await dataSync(file);
     });
     await this.#fs.syncDirectory(dirname(quarantinePath));
+    const size = getSegmentBytes(tail.sequence, this.#options.segmentBytes);
     await replaceFile(this.#fs, path, async (file) => {
       await file.write(tail.bytes.subarray(0, tail.end), 0);
       // Zero the rest of the segment, so that stale records cannot reappear when the log grows.
-      await writeZeros(file, tail.end, Math.max(this.#options.segmentBytes, tail.bytes.length));
+      await writeZeros(file, tail.end, Math.max(size, tail.bytes.length));
     });
   }
 

@@ -2,7 +2,7 @@
  * The format of a WAL segment: its file name, header, sync mark, and the identity that seeds all of its checksums. See
  * docs/reference/storage.md for the layout.
  */
-import { getU32, getU64, putU32, putU64 } from "../../../lib/bytes.js";
+import { getU32, getU64, MiB, putU32, putU64 } from "../../../lib/bytes.js";
 import { crc32 } from "../../../lib/crc32.js";
 import type { CommitHint } from "../../core/types.js";
 import { corruptionError, StorageError } from "../../../lib/storageError.js";
@@ -36,6 +36,14 @@ export function segmentIdentity(storageId: Uint8Array, sequence: number): Segmen
   const seed = crc32(bytes);
   // Force the tag to be nonzero, because unused space in a segment is zero-filled.
   return { sequence, seed, tag: (seed | 1) >>> 0 };
+}
+
+/**
+ * The first segment has 1 MiB, so that a small store takes little space. The size then doubles up to `segmentBytes`,
+ * because a busy log would fill a small segment before a much larger one has been preallocated.
+ */
+export function getSegmentBytes(sequence: number, segmentBytes: number): number {
+  return Math.min(MiB * 2 ** (sequence - 1), segmentBytes);
 }
 
 export function segmentName(sequence: number): string {

@@ -11,6 +11,7 @@ import { decodeEntries, holdsEntries, readRecord } from "./record.js";
 import {
   encodeSegmentHeader,
   encodeSegmentMark,
+  getSegmentBytes,
   segmentIdentity,
   type SegmentMark,
   segmentMarkAt,
@@ -187,9 +188,10 @@ export class SegmentFiles {
     const path = this.path(sequence);
     const file = await this.#fs.open(path + temporarySuffix, "create");
     try {
-      const header = encodeSegmentHeader(this.#storageId, sequence, this.#segmentBytes);
-      const filledFrom = sparse ? this.#segmentBytes - 1 : header.length;
-      await writeZeros(file, filledFrom, this.#segmentBytes, () => this.steps++);
+      const size = getSegmentBytes(sequence, this.#segmentBytes);
+      const header = encodeSegmentHeader(this.#storageId, sequence, size);
+      const filledFrom = sparse ? size - 1 : header.length;
+      await writeZeros(file, filledFrom, size, () => this.steps++);
       await file.write(header, 0);
       await dataSync(file);
       await this.#fs.rename(path + temporarySuffix, path);

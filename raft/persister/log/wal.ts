@@ -14,8 +14,8 @@ import { StorageError } from "../../../lib/storageError.js";
 import type { SyncPolicy } from "./syncPolicy.js";
 
 export interface WalOptions extends GroupCommitEnvironment, BatchQueueOptions {
-  /** The next segment is preallocated once the active segment exceeds this size. */
-  readonly prepareFromBytes: number;
+  /** The next segment is preallocated once this fraction of the active segment is filled. */
+  readonly prepareShare: number;
   readonly maxRecordBytes: number;
   readonly maxFilledBatchBytes: number;
   /** Returns true if there is enough free space to safely create a sparse segment. */
@@ -157,8 +157,8 @@ export class Wal {
   /** Schedules a write of the queued records, and preallocates the next segment when it is due. */
   #wake(): void {
     this.#beginSegments();
-    const { sequence, end } = this.#queue;
-    if (end > this.#options.prepareFromBytes) this.#prepare(sequence + 1);
+    const { sequence, end, capacityBytes } = this.#queue;
+    if (end > capacityBytes * this.#options.prepareShare) this.#prepare(sequence + 1);
     this.#commit.request();
   }
 
