@@ -74,6 +74,8 @@ const unreachableTimeouts = 4;
  * high latency or a slow disk might never catch up under write load.
  */
 const catchUpTimeouts = 2;
+/** A sole member that has had no write for this long also waits this much longer between ticks. */
+const soleIdleMs = 2_000;
 
 const termIdLength = 12;
 
@@ -175,6 +177,9 @@ export class Leader {
 
   /** The latest time by which `tick` must be called, in ms. */
   get nextDeadline(): number {
+    // A sole member sends no heartbeats. It keeps their pace only after a write, so that the driver saves the commit hint.
+    if (this.#followers.length === 0 && this.#heartbeatAt > this.#timedSince + soleIdleMs)
+      return this.#heartbeatAt + soleIdleMs;
     return Math.min(this.#heartbeatAt, this.#quorumCheckAt);
   }
 
