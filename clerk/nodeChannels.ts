@@ -1,6 +1,6 @@
 import type { MethodDescriptor, RpcChannel, StreamFlow, StreamSink } from "../rpc/service.js";
 import type { MprpcController } from "../rpc/mprpcController.js";
-import { traceChannel } from "../rpc/tracing.js";
+import { traceOwnChannel } from "../rpc/tracing.js";
 import type { ServerChannel } from "./raftServerRpcUtil.js";
 
 type NodeChannel = ServerChannel & RpcChannel;
@@ -85,5 +85,5 @@ export class NodeChannels implements ServerChannel {
 }
 
 function createConnection(channel: NodeChannel): Connection {
-  return { channel, calls: traceChannel(channel), streams: 0 };
+  return { channel, calls: traceOwnChannel(channel), streams: 0 };
 }

@@ -25,7 +25,7 @@ type Api = typeof OpenTelemetry;
 const registry = Symbol.for("opentelemetry.js.api.1");
 
 /** Null when the application has registered no tracer provider. */
-function tracing(): Tracing | null {
+function tracing({ needsParent = false } = {}): Tracing | null {
   // Loading the API would add 10% to the startup time of a node.
   const api = registry in globalThis ? loadOpenTelemetry() : null;
   if (api === null) return null;
@@ -36,7 +36,7 @@ function tracing(): Tracing | null {
     "getDelegateTracer" in provider
       ? (provider as InstanceType<Api["ProxyTracerProvider"]>).getDelegateTracer(...scope)
       : provider.getTracer(...scope);
-  return tracer === undefined ? null : new Tracing(api, tracer);
+  return tracer === undefined ? null : new Tracing(api, tracer, needsParent);
 }
 
 /**
@@ -54,9 +54,18 @@ export function traceService(service: RpcService): RpcService {
   return found === null ? service : interceptService(service, [found.server()]);
 }
 
-/** Like `traceService`, for the services of this package. They never modify a reply, so it needs no copy. */
+/**
+ * Like `traceChannel`, for the Clerk. It only continues the application's traces, and never starts one, because every
+ * poll, lease renewal and batch would otherwise be a trace of its own.
+ */
+export function traceOwnChannel(channel: RpcChannel & Partial<ServerAddress>): RpcChannel {
+  const found = tracing({ needsParent: true });
+  return found === null ? channel : new InterceptedChannel(channel, [found.client(channel)]);
+}
+
+/** The server-side counterpart of `traceOwnChannel`. These services never modify a reply, so it needs no copy. */
 export function traceOwnService(service: RpcService): RpcService {
-  const found = tracing();
+  const found = tracing({ needsParent: true });
   return found === null ? service : interceptService(service, [found.server()], (_, it) => it);
 }
 
@@ -69,12 +78,12 @@ export function traceCallers(
   callers: readonly { readonly context: AsyncResource }[],
   request: Promise<unknown>,
 ): void {
-  const found = tracing();
+  const found = tracing({ needsParent: true });
   if (found === null) return;
   const spans = callers.map(({ context }) =>
     context.runInAsyncScope(() => found.startClientSpan(method)),
   );
-  void request.then(() => spans.forEach((span) => span.end()));
+  void request.then(() => spans.forEach((span) => span?.end()));
 }
 
 /** Statuses that mark a server span as failed, per OpenTelemetry's gRPC conventions. */
@@ -90,10 +99,13 @@ const serverErrors: ReadonlySet<RpcStatus> = new Set([
 class Tracing {
   readonly #api: Api;
   readonly #tracer: Tracer;
+  /** Whether a call outside of a trace gets no span. */
+  readonly #needsParent: boolean;
 
-  constructor(api: Api, tracer: Tracer) {
+  constructor(api: Api, tracer: Tracer, needsParent: boolean) {
     this.#api = api;
     this.#tracer = tracer;
+    this.#needsParent = needsParent;
   }
 
   client(server: Partial<ServerAddress>): Interceptor {
@@ -102,6 +114,7 @@ class Tracing {
       const { host, port } = server;
       const address = { "server.address": host, "server.port": port };
       const span = this.#start(call, kinds.CLIENT, context.active(), address);
+      if (span === undefined) return next(call);
       propagation.inject(span.context, call.controller.metadata, {
         set: (metadata: Metadata, name, value) => metadata.set(name, value),
       });
@@ -117,12 +130,12 @@ class Tracing {
         keys: (carrier) => Array.from(carrier, ([name]) => name),
         get: (carrier, name) => carrier.get(name) ?? undefined,
       });
-      return this.#start(call, kinds.SERVER, parent).follow(next, call);
+      return this.#start(call, kinds.SERVER, parent)?.follow(next, call) ?? next(call);
     };
   }
 
-  startClientSpan(method: MethodDescriptor): Span {
-    return this.#start({ method }, this.#api.SpanKind.CLIENT, this.#api.context.active()).span;
+  startClientSpan(method: MethodDescriptor): Span | undefined {
+    return this.#start({ method }, this.#api.SpanKind.CLIENT, this.#api.context.active())?.span;
   }
 
   #start(
@@ -130,7 +143,8 @@ class Tracing {
     kind: SpanKind,
     parent: Context,
     address: Record<string, string | number | undefined> = {},
-  ): CallSpan {
+  ): CallSpan | undefined {
+    if (this.#needsParent && this.#api.trace.getSpan(parent) === undefined) return undefined;
     const name = `${method.serviceName}/${method.name}`;
     const attributes = { "rpc.system.name": "mprpc", "rpc.method": name, ...address };
     const span = this.#tracer.startSpan(name, { kind, attributes }, parent);

@@ -14,6 +14,7 @@ import {
 } from "@opentelemetry/sdk-trace-node";
 import { afterEach, beforeEach, expect, test } from "vitest";
 import { Clerk } from "../../clerk/index.js";
+import { register } from "../../clerk/recipes/index.js";
 import {
   MprpcController,
   RpcError,
@@ -158,7 +159,7 @@ test("a retried call sends only one trace context", async () => {
 test("the Clerk and the cluster's nodes create spans", async () => {
   const cluster = await startTestCluster({ nodes: 1 });
   const clerk = new Clerk(cluster.nodes);
-  await clerk.put("x", "1");
+  await trace.getTracer("test").startActiveSpan("outer", () => clerk.put("x", "1"));
   const { client, server } = await spansOf("KeyValue/Write");
   expect(server.spanContext().traceId).toBe(client.spanContext().traceId);
   expect(spans.getFinishedSpans().every(({ name }) => !name.startsWith("raft"))).toBe(true);
@@ -176,13 +177,27 @@ test("each call of a batch has a span in its caller's trace", async () => {
       return span.spanContext().traceId;
     });
   const traceIds = await Promise.all(["a", "b", "c", "d"].map(call));
-  await spansOf("KeyValue/WriteBatch");
   await cluster.close();
+  const writes = spans.getFinishedSpans().filter(({ name }) => name === "KeyValue/Write");
+  // A write that was sent alone would also have a server span.
+  expect(writes.length).toBeLessThan(2 * traceIds.length);
+  for (const span of spans.getFinishedSpans())
+    expect(traceIds).toContain(span.spanContext().traceId);
   const clientSpans = spans.getFinishedSpans().filter(({ kind }) => kind === SpanKind.CLIENT);
   for (const traceId of traceIds) {
     const own = clientSpans.filter((span) => span.spanContext().traceId === traceId);
     expect(own.map(({ name }) => name)).toEqual(["KeyValue/Write", "KeyValue/Read"]);
   }
+});
+
+test("the Clerk, its tasks and the nodes start no trace", async () => {
+  const cluster = await startTestCluster({ nodes: 1 });
+  const clerk = cluster.clerk();
+  await register(clerk, "instance", "1");
+  await Promise.all(["a", "b", "c"].flatMap((key) => [clerk.put(key, "1"), clerk.get(key)]));
+  await clerk.status();
+  await cluster.close();
+  expect(spans.getFinishedSpans().map(({ name }) => name)).toEqual([]);
 });
 
 test("without a tracer provider, channels and services are returned unwrapped", () => {

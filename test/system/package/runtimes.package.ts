@@ -60,7 +60,9 @@ describe.each(["cjs", "esm"] as const)("in an esbuild bundle (%s)", (format) => 
 
   test("the Clerk works, and is traced", async () => {
     const file = await bundle(`
-      import { trace } from "@opentelemetry/api";
+      import { context, ROOT_CONTEXT, trace } from "@opentelemetry/api";
+      const parent = trace.setSpanContext(ROOT_CONTEXT, {});
+      context.setGlobalContextManager({ active: () => parent, with: (_, task) => task() });
       const startSpan = () => (console.log("span"), trace.wrapSpanContext({}));
       trace.setGlobalTracerProvider({ getTracer: () => ({ startSpan }) });
       import("./client.mjs");`);
