@@ -53,6 +53,7 @@ export class Calls {
   readonly #gets: GetBatcher;
   #inFlight = 0;
   #isClosed = false;
+  /** Also keeps the process alive while calls are pending, even if they have no deadline. */
   #deadlineTimer: Timer | undefined;
   #nextDeadline = Infinity;
 
@@ -128,7 +129,7 @@ export class Calls {
     this.view.suspend();
     if (this.#pending.size > 0) return;
     this.#deadlineTimer?.();
-    this.#nextDeadline = Infinity;
+    this.#deadlineTimer = undefined;
   }
 
   /** Fails all pending and later calls. */
@@ -207,18 +208,19 @@ export class Calls {
   }
 
   #checkDeadlinesAt(time: number): void {
-    if (time >= this.#nextDeadline) return;
+    if (this.#deadlineTimer !== undefined && time >= this.#nextDeadline) return;
     this.#nextDeadline = time;
     this.#deadlineTimer?.();
     const ms = Math.max(1, time - this.environment.now(), this.#pending.size / callsPerMs);
     this.#deadlineTimer = this.environment.setTimer(Math.min(Math.ceil(ms), maxTimerMs), () => {
       const now = this.environment.now();
-      let next = (this.#nextDeadline = Infinity);
+      let next: number | undefined;
+      this.#deadlineTimer = undefined;
       for (const call of this.#pending.toArray()) {
         call.checkDeadline(now);
-        if (!call.stopped) next = Math.min(next, call.deadline);
+        if (!call.stopped) next = Math.min(next ?? Infinity, call.deadline);
       }
-      this.#checkDeadlinesAt(next);
+      if (next !== undefined) this.#checkDeadlinesAt(next);
     });
   }
 }

@@ -4,6 +4,7 @@ import { Writable } from "node:stream";
 import { isatty } from "node:tty";
 import { Command as Program, CommanderError, Option } from "commander";
 import { emptyBuffer } from "../lib/bytes.js";
+import { keepProcessAlive } from "../lib/environment.js";
 import { getErrorMessage } from "../lib/errors.js";
 import { escapeControls } from "../lib/escape.js";
 
@@ -124,7 +125,8 @@ export async function runCommand<T extends Flags>(
 ): Promise<number> {
   try {
     const parsed = parseCommandLine(command, args);
-    if (!("help" in parsed)) return await command.run(parsed.values, parsed.operands, terminal);
+    if (!("help" in parsed))
+      return await keepProcessAlive(command.run(parsed.values, parsed.operands, terminal));
     await terminal.writeOut(parsed.help);
     return exitCodes.done;
   } catch (error) {

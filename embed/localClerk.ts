@@ -27,7 +27,7 @@ import {
   readOwnerFile,
   type OwnerFile,
 } from "./ownerFile.js";
-import { localRpcOptions } from "./portSocket.js";
+import { localRpcOptions, unrefForever } from "./portSocket.js";
 import { decodeError } from "./workerData.js";
 
 /** A placeholder: `LocalRoute` opens the connections. */
@@ -58,8 +58,10 @@ export class LocalRoute {
   }
 
   readonly connect = (): Socket =>
-    this.thread?.connect() ??
-    connectToOwner(this.#dataDir, (this.#owner = readOwnerFile(this.#dataDir)));
+    unrefForever(
+      this.thread?.connect() ??
+        connectToOwner(this.#dataDir, (this.#owner = readOwnerFile(this.#dataDir))),
+    );
 
   /**
    * Returns whether the node that has sent `state` is the owner.

@@ -1,4 +1,5 @@
 import { getInternals } from "../clerk/clerk.js";
+import { keepProcessAlive } from "../lib/environment.js";
 import { callMethod } from "../clerk/clusterMembers.js";
 import { backoffMs } from "../lib/backoff.js";
 import { ConfigError } from "../lib/configError.js";
@@ -14,7 +15,7 @@ import { RpcError } from "../rpc/status.js";
 import { LeaseHolder } from "./leaseHolder.js";
 import { LocalClerk, LocalRoute } from "./localClerk.js";
 import { NodeThread } from "./nodeThread.js";
-import type { WorkerOptions } from "./options.js";
+import { hasPort, type WorkerOptions } from "./options.js";
 import { hasOwnerFile, findOwnerFailure, matchesOwner } from "./ownerFile.js";
 import { openSingleChannel } from "./portSocket.js";
 import { SharedNode, type NodeRole } from "./sharedNode.js";
@@ -101,7 +102,13 @@ export class MemberNode extends SharedNode {
     return reply.is_ready && this.leader !== undefined;
   }
 
-  protected async run(onStarted: () => void): Promise<void> {
+  protected run(onStarted: () => void): Promise<void> {
+    const running = this.#attachOrOwn(onStarted);
+    // This includes an attached process, which stands by to serve the ports.
+    return hasPort(this.#config.options) ? keepProcessAlive(running) : running;
+  }
+
+  async #attachOrOwn(onStarted: () => void): Promise<void> {
     if (this.#config.machine !== undefined) return this.#own(onStarted);
     // Only the node's thread can validate options. If this process attached with invalid ones, it would fail at the takeover.
     if (!matchesOwner(this.#config.options))
@@ -213,7 +220,7 @@ export class MemberNode extends SharedNode {
       if (seconds < maxSilentSeconds || this.#state !== undefined) return;
       const text = `${this.route.name} has not responded for ${seconds} s: resume or stop that process`;
       this.fail(new StorageError("LOCKED", text));
-    }, 1_000);
+    }, 1_000).unref();
   }
 
   get #wantsTurn(): boolean {

@@ -1,5 +1,6 @@
 import { EventEmitter } from "node:events";
 import { ClerkError } from "../clerk/clerkError.js";
+import { keepProcessAlive } from "../lib/environment.js";
 import { setAsyncDispose } from "../lib/asyncDispose.js";
 import { SplitBrainError } from "../lib/splitBrainError.js";
 import { nextTick, queueMicrotask, setImmediate } from "../lib/timers.js";
@@ -40,7 +41,10 @@ function closedError(cause?: Error): ClerkError {
   return new ClerkError("CLOSED", text, { cause });
 }
 
-/** What `startNode` and `startReplica` have in common. Like a listening server, it keeps the process alive until it is closed. */
+/**
+ * What `startNode` and `startReplica` have in common. A member with an `address` or another port keeps the process alive
+ * until it is closed. Otherwise, only pending calls, watches and tasks do.
+ */
 export class NodeHandle extends EventEmitter<NodeEvents> {
   /** Calls `close` at the end of an `await using` block. */
   declare readonly [Symbol.asyncDispose]: () => Promise<void>;
@@ -161,7 +165,7 @@ export class NodeHandle extends EventEmitter<NodeEvents> {
    * @throws StorageError if the disk fails during the shutdown. An earlier failure is not reported again.
    */
   close(): Promise<void> {
-    return (this.#closing ??= this.#close());
+    return (this.#closing ??= keepProcessAlive(this.#close()));
   }
 
   /** Called once: before the node is closed, while it still serves requests, or after it has failed. */
@@ -190,13 +194,14 @@ export class NodeHandle extends EventEmitter<NodeEvents> {
   }
 
   #call<Result>(start: () => Promise<Result>): Promise<Result> {
-    return new Promise((resolve, reject) => {
+    const result = new Promise<Result>((resolve, reject) => {
       if (this.#closing !== undefined) throw closedError(this.#failure);
       this.#rejections.add(reject);
       void start()
         .then(resolve, reject)
         .finally(() => this.#rejections.delete(reject));
     });
+    return keepProcessAlive(result);
   }
 
   async #close(): Promise<void> {

@@ -5,7 +5,7 @@ import { codedError, getErrorCode, getErrorMessage } from "../lib/errors.js";
 import { findShortage } from "../lib/shortage.js";
 import { mprpc, WorkerThread_Stub } from "../proto/index.js";
 import type { MprpcChannel } from "../rpc/mprpcChannel.js";
-import { createPortSocket, openSingleChannel } from "./portSocket.js";
+import { createPortSocket, openSingleChannel, unrefForever } from "./portSocket.js";
 import { spawnWorker } from "./spawnWorker.js";
 import { decodeError, type WorkerData } from "./workerData.js";
 
@@ -26,8 +26,9 @@ export class NodeThread {
       port1.close();
       throw toStartError(error);
     }
+    this.#worker.unref();
     this.#log = guardLogger(log);
-    this.channel = openSingleChannel(() => createPortSocket(port1));
+    this.channel = openSingleChannel(() => unrefForever(createPortSocket(port1)));
     this.#stub = new WorkerThread_Stub(this.channel);
   }
 

@@ -102,6 +102,12 @@ export function resolveOptions(options: EmbedOptions<object>): WorkerOptions {
   };
 }
 
+/** Whether a member with these options listens on any TCP port. */
+export function hasPort({ network, settings }: WorkerOptions): boolean {
+  const ports = Object.entries(settings).filter(([name]) => name.endsWith("Port"));
+  return network !== null || ports.some(([, port]) => Number(port) !== 0);
+}
+
 /** Whether the instance is neither listed in `peers` nor a member already. @throws StorageError */
 export function isClient({ network, dataDir }: WorkerOptions): boolean {
   if (network === null || network.peers.includes(network.address)) return false;

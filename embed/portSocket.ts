@@ -23,6 +23,15 @@ export const threadRpcOptions: Partial<RpcOptions> = {
   maxQueuedCalls: 1_000_000,
 };
 
+/**
+ * Keeps the RPC layer from referencing `socket` while it has calls. A local connection always has some in the background,
+ * which must not keep the process alive. The application's calls and watches do that with their own timers.
+ */
+export function unrefForever(socket: Socket): Socket {
+  socket.unref();
+  return Object.assign(socket, { ref: () => socket });
+}
+
 /** Returns a channel over one connection, which is never replaced. */
 export function openSingleChannel(createSocket: () => Socket): MprpcChannel {
   const channel = new MprpcChannel({

@@ -124,9 +124,9 @@ export abstract class SharedNode {
     }
   }
 
-  /** Ends early if the node stops. */
+  /** Ends early if the node stops, and does not keep the process alive. */
   protected pause(ms: number): Promise<void> {
-    return sleep(ms, this.stopping);
+    return sleep(ms, this.stopping, { ref: false });
   }
 
   /** If the event loop was blocked, the news of a leader may be waiting behind the timer. */

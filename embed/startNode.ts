@@ -120,7 +120,7 @@ const nodesByCalls = new WeakMap<object, EmbeddedNode>();
 
 /**
  * A node of the key-value store that runs inside the application. See `startNode`. It is an `EventEmitter` of
- * `NodeEvents`, and keeps the process alive until it is closed.
+ * `NodeEvents`. While it is idle, it keeps the process alive only if it has a port.
  */
 export class EmbeddedNode extends NodeHandle {
   /**

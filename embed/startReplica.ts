@@ -1,4 +1,5 @@
 import type { ValueCodec } from "../clerk/codecs.js";
+import { keepProcessAlive } from "../lib/environment.js";
 import type { nodeTables, SettingsOf } from "../cluster/settings.js";
 import { formatValue } from "../lib/errors.js";
 import { ConfigError } from "../lib/configError.js";
@@ -93,7 +94,7 @@ export async function startReplica<Command, Result>(
 
 /**
  * A replica of a state machine that runs inside the application. See `startReplica`. It is an `EventEmitter` of
- * `NodeEvents`, and keeps the process alive until it is closed.
+ * `NodeEvents`. While it is idle, it keeps the process alive only if it has a port.
  */
 export class Replica<Command, Result> extends NodeHandle implements ReplicaCalls<Command, Result> {
   readonly #machine: ReplicatedMachine<Command, Result>;
@@ -111,11 +112,11 @@ export class Replica<Command, Result> extends NodeHandle implements ReplicaCalls
   }
 
   propose(command: Command, options?: ReplicaCallOptions): Promise<Result> {
-    return this.#machine.propose(command, options);
+    return keepProcessAlive(this.#machine.propose(command, options));
   }
 
   readBarrier(options?: ReplicaCallOptions): Promise<void> {
-    return this.#machine.readBarrier(options);
+    return keepProcessAlive(this.#machine.readBarrier(options));
   }
 
   protected override async closeClients(failure: Error | undefined): Promise<void> {

@@ -1,6 +1,6 @@
 import { randomBytes } from "node:crypto";
 import { tick } from "./tick.js";
-import { clearImmediate, clearTimeout, performance, setImmediate, setTimeout } from "./timers.js";
+import { clearImmediate, clearInterval, clearTimeout, performance, setImmediate, setInterval, setTimeout } from "./timers.js";
 
 /** Maximum delay of a Node.js timer. A longer delay fires immediately. */
 export const maxTimerMs = 2 ** 31 - 1;
@@ -57,4 +57,10 @@ function runInNextIteration(task: () => void): Timer {
 /** Resolves after `ms` on the environment's clock. */
 export function delay(environment: Pick<Environment, "setTimer">, ms: number): Promise<void> {
   return new Promise((resolve) => void environment.setTimer(ms, resolve));
+}
+
+/** Keeps the process alive until `work` has settled, which a promise does not do by itself. */
+export function keepProcessAlive<Result>(work: Promise<Result>): Promise<Result> {
+  const timer = setInterval(() => {}, maxTimerMs);
+  return work.finally(() => clearInterval(timer));
 }

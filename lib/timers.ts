@@ -44,7 +44,7 @@ export function dateNow(): number {
 }
 
 /** Resolves after `ms` of real time, or as soon as `signal` is aborted. */
-export function sleep(ms: number, signal?: AbortSignal): Promise<void> {
+export function sleep(ms: number, signal?: AbortSignal, { ref = true } = {}): Promise<void> {
   return new Promise((resolve) => {
     const finish = (): void => {
       real.clearTimeout(timer);
@@ -52,6 +52,7 @@ export function sleep(ms: number, signal?: AbortSignal): Promise<void> {
       resolve();
     };
     const timer = real.setTimeout(finish, ms);
+    if (!ref) timer.unref();
     signal?.addEventListener("abort", finish);
     if (signal?.aborted) finish();
   });

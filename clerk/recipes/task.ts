@@ -1,5 +1,6 @@
 /** What the recipes share: a loop that outlasts errors and outages, and ways to wait in it. */
 import { anyAborted, listenToAbort, stopListeningToAbort } from "../../lib/abortListeners.js";
+import { keepProcessAlive } from "../../lib/environment.js";
 import { setAsyncDispose } from "../../lib/asyncDispose.js";
 import { backoffMs } from "../../lib/backoff.js";
 import { asError, formatValue, getErrorCode } from "../../lib/errors.js";
@@ -98,7 +99,7 @@ export class Task {
 
   /** Calls `step` again and again, with a backoff after an error. @internal */
   repeat(step: () => Promise<void>): this {
-    this.#loops.push(keepingSignal(this.signal, this.#loop(step)));
+    this.#loops.push(keepingSignal(this.signal, keepProcessAlive(this.#loop(step))));
     return this;
   }
 

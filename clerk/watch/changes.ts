@@ -194,6 +194,7 @@ class TimedStream {
   readonly #silence: SilencePolicy;
   /** Time at which the pending `next` started; `Infinity` if none is pending. */
   #waitsSince = Infinity;
+  /** This timer also keeps the process alive while the stream is open. */
   #cancelTimer: Timer | null = null;
 
   constructor(stream: WatchStream, environment: ClerkEnvironment, silence: SilencePolicy) {
@@ -228,7 +229,6 @@ class TimedStream {
       return this.cancel();
     }
     this.#cancelTimer = this.#environment.setTimer(Math.ceil(leftMs), () => this.#checkSilence());
-    this.#cancelTimer.setRef?.(false);
   }
 }
 

@@ -157,10 +157,7 @@ function forwardSignals(child: ChildProcess): () => void {
 async function waitForAbort(...signals: readonly AbortSignal[]): Promise<void> {
   // A signal may have been aborted already, for example because stdout was closed during the write.
   if (signals.some(({ aborted }) => aborted)) return;
-  // Keeps the process alive.
-  const timer = setInterval(() => {}, maxTimerMs);
   await new Promise<void>((resolve) => {
     for (const signal of signals) signal.addEventListener("abort", () => resolve(), { once: true });
   });
-  clearInterval(timer);
 }

@@ -35,6 +35,8 @@ export async function startProcess(
 ): Promise<Subprocess> {
   const started = runProgram(`${setup}
     const node = await startNode(${JSON.stringify(options)});
+    const timer = setInterval(() => {}, 60_000);
+    node.on("close", () => clearInterval(timer));
     process.once("SIGTERM", () => node.close());
     console.log(node.on("role", console.log).role);`);
   await started.prints(role);

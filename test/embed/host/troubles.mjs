@@ -4,6 +4,7 @@ import { once } from "node:events";
 import { closeSync, mkdirSync, openSync, readdirSync, renameSync, rmdirSync } from "node:fs";
 import { join } from "node:path";
 import { startNode } from "../../../dist/embed/index.js";
+import { keepProcessAlive } from "../../../dist/lib/environment.js";
 import { processWide } from "../../../dist/embed/processWide.js";
 import { createNodeLogger } from "../../../dist/cli/server/serverLog.js";
 
@@ -104,4 +105,5 @@ const scenarios = {
     console.error("logged");
   },
 };
-await scenarios[scenario]();
+// Waiting for an event does not keep the process alive.
+await keepProcessAlive(scenarios[scenario]());

@@ -126,6 +126,7 @@ it("a single node opens no port, and installs no handlers", async ({ skip }) => 
   skip(!hasTool("ss"));
   const application = new Subprocess(
     toProgram(`
+      setInterval(() => {}, 60_000);
       const before = process.eventNames().length;
       await (await startNode({ dataDir: ${JSON.stringify(tempDir())} })).ready();
       console.log("handlers:", process.eventNames().length - before);`),

@@ -6,3 +6,5 @@ const { startNode } = await import("mprpc-raft");
 const node = await startNode(JSON.parse(process.argv[2]!) as StartNodeOptions);
 await node.clerk.put("key", "value");
 process.send!(bytesBefore);
+// Stay alive to be measured.
+process.channel!.ref();
