@@ -58,10 +58,12 @@ export function backupCommand(machine?: Pick<DataContext, "fs" | "now">): Comman
       const context = createDataContext(terminal, machine);
       await checkOutputFile({ file, force: values.force === true }, context);
       const settings = {
+        opensStore: true,
         timeoutMs: clerkDefaults.attemptTimeoutMs,
         rpc: { streamWindowBytes: windowBytes },
       };
-      if (values.node !== undefined) [values, terminal] = await reachAllMembers(values, terminal);
+      if (values.node !== undefined)
+        [values, terminal] = await reachAllMembers(values, terminal, { opensStore: true });
       return withClerk(values, terminal, settings, async (clerk) => {
         const nodes = await findSources(clerk, values);
         for (const [at, node] of nodes.entries()) {

@@ -37,7 +37,8 @@ import {
 } from "../rpc/index.js";
 import { streamsReplies, streamsRequests } from "../rpc/service.js";
 import { openLocalChannel } from "../embed/localClerk.js";
-import { findLocalRoute, isDirectory, parseTimeout } from "./openClerk.js";
+import { findLocalRoute } from "./localNode.js";
+import { isDirectory, parseTimeout } from "./openClerk.js";
 
 /** Maximum size of one JSON request on standard input. */
 const maxRequestJsonBytes = 16 * 1024 * 1024;
@@ -248,7 +249,7 @@ async function openChannel(address: string, values: CallFlags): Promise<MprpcCha
   const tls = await readTls(values);
   const server = parseAddress(address);
   if (server !== null) return new MprpcChannel({ ...server, ...(tls && { tls }) });
-  if (isDirectory(address)) return openLocalChannel(findLocalRoute(address));
+  if (isDirectory(address)) return openLocalChannel(await findLocalRoute(address));
   throw new UsageError(
     `invalid address ${address}: expected HOST:PORT, or the dataDir of an embedded node`,
   );

@@ -107,7 +107,7 @@ export function kvCommand(settings: ClerkSettings): Command<typeof flags> {
         throw new UsageError("--hex and --escaped are mutually exclusive");
       const subcommand = subcommands[operands[0]!]!;
       const prefix = parseBytes(values.namespace ?? "", values);
-      return withClerk(values, terminal, settings, (clerk) =>
+      return withClerk(values, terminal, { ...settings, opensStore: true }, (clerk) =>
         subcommand.run({
           clerk: clerk.namespace(prefix).withCodec(bytes),
           operands: operands.slice(1),

@@ -4,7 +4,7 @@ import { ClerkError } from "../clerk/clerkError.js";
 import { callMethod } from "../clerk/clusterMembers.js";
 import { type Login, type Security } from "../clerk/login.js";
 import { LocalClerk, LocalRoute } from "../embed/localClerk.js";
-import { readOwnerFile } from "../embed/ownerFile.js";
+import { findLocalRoute, openStore } from "./localNode.js";
 import { stripComment } from "../lib/comments.js";
 import {
   exitCodes,
@@ -29,7 +29,7 @@ import { LocalNodeMethods } from "../proto/index.js";
 
 export const clusterFlags = {
   "-f, --file <file>": `the config file, HOST:PORT of one or more nodes, or the
-    dataDir of a running embedded node (default: KV_NODES)`,
+    dataDir of an embedded node (default: KV_NODES)`,
   "--certs <dir>": "TLS certificate directory created by npx mprpc-raft cert (default: KV_CERTS)",
   "--secret-file <file>":
     "file with the cluster's shared secret, instead of --certs (default: the value of KV_SECRET)",
@@ -51,18 +51,26 @@ export function parseTimeout({ timeout }: ClusterValues): { readonly timeoutMs?:
     : { timeoutMs: parseInteger("--timeout", timeout, 1, 1_000_000_000) };
 }
 
+interface CommandSettings extends ClerkSettings {
+  /** Whether the command may run the node of a `dataDir` itself: see `openStore`. */
+  readonly opensStore?: boolean;
+}
+
 export async function withClerk<T>(
   values: ClusterValues,
   terminal: Terminal,
-  settings: ClerkSettings,
+  { opensStore = false, ...settings }: CommandSettings,
   use: (clerk: Clerk) => Promise<T>,
 ): Promise<T> {
   const { env } = terminal;
   const configPath = findConfigFile(values, env);
   const security = await loadSecurity(values, env);
   const options = { ...settings, ...parseTimeout(values) };
-  const clerk = isDirectory(configPath)
-    ? new LocalClerk(findLocalRoute(configPath), { login: security.login, ...options })
+  const dataDir = isDirectory(configPath) ? path.resolve(configPath) : undefined;
+  const node = dataDir && opensStore ? await openStore(dataDir, terminal) : undefined;
+  const route = dataDir && (node ? new LocalRoute(dataDir) : await findLocalRoute(dataDir));
+  const clerk = route
+    ? new LocalClerk(route, { login: security.login, ...options })
     : new Clerk(configPath, { ...security, ...options });
   const stopWarning = warnUntilConnected(clerk, terminal);
   try {
@@ -70,6 +78,7 @@ export async function withClerk<T>(
   } finally {
     stopWarning();
     await clerk.close();
+    await node?.close();
   }
 }
 
@@ -81,9 +90,10 @@ export function isDirectory(file: string): boolean {
 export async function reachAllMembers<Given extends ClusterValues>(
   values: Given,
   terminal: Terminal,
+  settings: CommandSettings = {},
 ): Promise<[Given, Terminal]> {
   if (!isDirectory(values.file ?? terminal.env["KV_NODES"] ?? "")) return [values, terminal];
-  return withClerk(values, terminal, {}, async (clerk) => {
+  return withClerk(values, terminal, settings, async (clerk) => {
     const { calls } = getInternals(clerk);
     const { address, members } = await callMethod(calls, LocalNodeMethods.Describe, {}, {}, false);
     if (address === "") return [values, terminal];
@@ -92,14 +102,6 @@ export async function reachAllMembers<Given extends ClusterValues>(
     const env = { ...terminal.env, ...(secrets.length > 0 && { KV_SECRET: secrets.join("\n") }) };
     return [{ ...values, file }, Object.create(terminal, { env: { value: env } }) as Terminal];
   });
-}
-
-/** A command attaches to the node, but never takes it over. */
-export function findLocalRoute(directory: string): LocalRoute {
-  const dataDir = path.resolve(directory);
-  // Fail at once if the directory is the wrong one.
-  readOwnerFile(dataDir);
-  return new LocalRoute(dataDir);
 }
 
 /** Tells an interactive user why the command is waiting. Scripts get only the final error. Returns a stop function. */

@@ -1,5 +1,5 @@
 /** Every command accepts the `dataDir` that an application passes to `startNode`. */
-import { mkdirSync, renameSync } from "node:fs";
+import { mkdirSync, readdirSync, renameSync } from "node:fs";
 import path from "node:path";
 import { expect, test } from "vitest";
 import { commands } from "../../cli/commands.js";
@@ -62,7 +62,26 @@ test("the commands find a running or stopped node by its dataDir", async () => {
   expect.soft((await run(migrate)).err).toContain("is not a C++ node");
   expect.soft((await run("data list DIR")).err).toContain("stop the node first");
   await node.close();
+  for (const line of whileRunning)
+    expect
+      .soft((await run(line.replace("TMP/backup", "TMP/other"))).err, line)
+      .toContain("no embedded node is running");
   for (const line of whileStopped) expect.soft(await run(line)).toMatchObject({ line, code: 0 });
+});
+
+test("kv and backup open a stopped store that has no address, but create none", async () => {
+  const dataDir = tempDir();
+  const run = createRunner(dataDir, tempDir());
+  expect((await run("kv put a 1 -f DIR")).err).toContain("no embedded node is running");
+  expect(readdirSync(dataDir)).toEqual([]);
+  const node = await start({ dataDir });
+  await node.clerk.put("a", "1");
+  await node.close();
+  expect(await run("kv add a 1 -f DIR")).toMatchObject({ code: 0, out: "2\n" });
+  expect(await run("backup TMP/backup -f DIR")).toMatchObject({ code: 0 });
+  expect((await run("status -f DIR")).err).toContain("no embedded node is running");
+  await run("restore TMP/backup --peers none --data-dir TMP/new");
+  expect(await run("kv get a -f TMP/new")).toMatchObject({ err: "", out: "2\n" });
 });
 
 test.each(creating)("%s writes to a used dataDir, once it holds no node", async (line) => {

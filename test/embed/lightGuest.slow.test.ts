@@ -32,8 +32,9 @@ test.each(["owner", "attached", "client"])(
     const lock = await clerk.lock("job");
     soon(() => lock.release());
     await clerk.lock("job", { timeoutMs: Infinity });
+    const fromRevision = (await clerk.getEntry("x")).revision + 1;
     soon(() => clerk.put("x", "2"));
-    for await (const event of clerk.watch("x", { from: (await clerk.getEntry("x")).revision + 1 })) break;
+    for await (const event of clerk.watch("x", { fromRevision })) break;
     for (const startTask of [
       () => api.cron(clerk, "report", "0 3 1 1 *", () => {}),
       () => new api.Queue(clerk, "jobs").work(() => {}),

@@ -1,0 +1,60 @@
+/** How a command reaches the node in an application's `dataDir`. */
+import { once } from "node:events";
+import { readdirSync } from "node:fs";
+import path from "node:path";
+import { readMemberState } from "../cluster/identity/quarantine.js";
+import { findNodeIds } from "../cluster/nodeDirectories.js";
+import { LocalRoute } from "../embed/localClerk.js";
+import { resolveOptions } from "../embed/options.js";
+import { connectToOwner, matchesOwner, readOwnerFile } from "../embed/ownerFile.js";
+import type { EmbeddedNode } from "../embed/startNode.js";
+import { getErrorCode } from "../lib/errors.js";
+import { printError, type Terminal } from "./commandLine.js";
+
+/** @throws Error if no node is running in `directory`. */
+export async function findLocalRoute(directory: string): Promise<LocalRoute> {
+  const dataDir = path.resolve(directory);
+  if (await isRunning(dataDir)) return new LocalRoute(dataDir);
+  throw new Error(
+    `no embedded node is running in ${dataDir}: check the path, or start the application`,
+  );
+}
+
+/**
+ * Opens an existing key-value store that has no address. Resolves to undefined for any other directory.
+ *
+ * A running owner may be another command or a script, and exit first, so this command must be able to take over. It leaves
+ * the node to an application that has its own settings, because those would no longer apply after a takeover.
+ */
+export async function openStore(
+  dataDir: string,
+  terminal: Terminal,
+): Promise<EmbeddedNode | undefined> {
+  if ((await isRunning(dataDir)) && !matchesOwner(resolveOptions({ dataDir }))) return undefined;
+  if (!(await hasStoreWithoutAddress(dataDir))) return undefined;
+  const { startNode } = await import("../embed/startNode.js");
+  const node = await startNode({ dataDir });
+  await node.on("error", (error) => printError(terminal, error.message)).ready();
+  return node;
+}
+
+async function hasStoreWithoutAddress(dataDir: string): Promise<boolean> {
+  const [id] = findNodeIds(readdirSync(dataDir));
+  const state = id === undefined ? null : await readMemberState(path.join(dataDir, `node${id}`));
+  const { application, members: list } = state ?? {};
+  return (
+    application === "kv" && list?.members.length === 1 && list.members[0]!.addresses.length === 0
+  );
+}
+
+async function isRunning(dataDir: string): Promise<boolean> {
+  try {
+    const socket = connectToOwner(dataDir, readOwnerFile(dataDir));
+    await once(socket, "connect");
+    socket.on("error", () => {}).destroy();
+    return true;
+  } catch (error) {
+    if (["ENOENT", "ECONNREFUSED"].includes(getErrorCode(error))) return false;
+    throw error;
+  }
+}
