@@ -1,6 +1,14 @@
 import { randomBytes } from "node:crypto";
 import { tick } from "./tick.js";
-import { clearImmediate, clearInterval, clearTimeout, performance, setImmediate, setInterval, setTimeout } from "./timers.js";
+import {
+  clearImmediate,
+  clearInterval,
+  clearTimeout,
+  performance,
+  setImmediate,
+  setInterval,
+  setTimeout,
+} from "./timers.js";
 
 /** Maximum delay of a Node.js timer. A longer delay fires immediately. */
 export const maxTimerMs = 2 ** 31 - 1;

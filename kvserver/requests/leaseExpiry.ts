@@ -2,11 +2,11 @@ import type { Environment } from "../../lib/environment.js";
 import type { Raft } from "../../raft/raft.js";
 import { encodeLeaseEntry } from "../state/log/leaseEntry.js";
 import type { LeaseTable } from "../state/leases.js";
-import { maxStallMs, type LogClock } from "../../cluster/replica/logClock.js";
+import { maxGapMs, maxStallMs, type LogClock } from "../../cluster/replica/logClock.js";
 import type { KeyExpiry } from "./keyExpiry.js";
 
 export interface LeaseExpiryConfig {
-  readonly raft: Pick<Raft, "start" | "status">;
+  readonly raft: Pick<Raft, "start" | "status" | "members">;
   readonly environment: Environment;
   readonly clock: LogClock;
   readonly keyExpiry: KeyExpiry;
@@ -18,6 +18,8 @@ export interface LeaseExpiryConfig {
 
 const minCheckIntervalMs = 5;
 const maxCheckIntervalMs = 100;
+/** With nothing to expire, a check only keeps the log clock running. */
+const idleCheckIntervalMs = 0.8 * maxGapMs;
 /**
  * The next leader continues from the last timestamp in the log, so time that has not been logged is lost in an election.
  * While any shared lease exists, that time is kept below about this fraction of the term, so that even short terms count.
@@ -43,6 +45,9 @@ export class LeaseExpiry {
   #checkedMs = 0;
   /** Null unless this node is the leader. */
   #cancelCheck: (() => void) | null = null;
+  #electedAt = 0;
+  /** Whether the next check was scheduled with `idleCheckIntervalMs`. */
+  #isIdle = false;
 
   constructor(config: LeaseExpiryConfig) {
     this.#config = config;
@@ -51,17 +56,20 @@ export class LeaseExpiry {
   /** Called when this node loses leadership or is elected, possibly for a consecutive term. */
   roleChanged(isLeader: boolean): void {
     this.stop();
-    if (isLeader) this.#scheduleCheck(this.#config.environment.now(), minCheckIntervalMs);
+    this.#electedAt = this.#config.environment.now();
+    if (isLeader) this.#scheduleCheck(minCheckIntervalMs);
   }
 
   stop(): void {
     this.#cancelCheck?.();
     this.#cancelCheck = null;
+    this.#isIdle = false;
     this.#proposed = [];
   }
 
   /** Called after a batch of log entries has been applied. */
   applied(): void {
+    if (this.#isIdle && !this.#mayIdle) this.#scheduleCheck(minCheckIntervalMs);
     const { lastApplied, machine } = this.#config.state;
     if (this.#proposed.length === 0 || lastApplied < this.#proposed[0]!) return;
     this.#proposed = this.#proposed.filter((index) => index > lastApplied);
@@ -69,14 +77,26 @@ export class LeaseExpiry {
     for (let left = maxEntriesAhead - this.#proposed.length; left > 0; left--) this.#propose();
   }
 
-  #scheduleCheck(electedAt: number, delayMs: number): void {
-    this.#cancelCheck = this.#config.environment.setTimer(delayMs, () => this.#check(electedAt));
+  /** A leader with followers wakes up for their heartbeats anyway. */
+  get #mayIdle(): boolean {
+    const { raft, state } = this.#config;
+    const { nextDeadlineMs, nextKeyDeadlineMs } = state.machine.leases;
+    return (
+      Math.min(nextDeadlineMs, nextKeyDeadlineMs) === Infinity && raft.members.members.length === 1
+    );
   }
 
-  #check(electedAt: number): void {
+  #scheduleCheck(delayMs: number): void {
+    this.#cancelCheck?.();
+    this.#isIdle = this.#mayIdle;
+    if (this.#isIdle) delayMs = idleCheckIntervalMs;
+    this.#cancelCheck = this.#config.environment.setTimer(delayMs, () => this.#check());
+  }
+
+  #check(): void {
     const { raft, environment, clock, state } = this.#config;
     const { leases, logTimeMs } = state.machine;
-    const termMs = environment.now() - electedAt;
+    const termMs = environment.now() - this.#electedAt;
     const tickMs = Math.min(Math.ceil(termMs * maxUnloggedShare), maxUnloggedMs);
     this.#checkedMs = clock.timeMs;
     const isDue = this.#checkedMs >= Math.min(leases.nextDeadlineMs, logTimeMs + tickMs);
@@ -86,7 +106,7 @@ export class LeaseExpiry {
     } else if (isDue && this.#proposed.length === 0) this.#propose();
     this.#config.keyExpiry.expire();
     const delayMs = Math.min(Math.max(tickMs, minCheckIntervalMs), maxCheckIntervalMs);
-    this.#scheduleCheck(electedAt, delayMs);
+    this.#scheduleCheck(delayMs);
   }
 
   /** If the proposal is rejected, the next check retries it. */
