@@ -81,7 +81,7 @@ test("kv and backup open a stopped store that has no address, but create none", 
   expect(await run("backup TMP/backup -f DIR")).toMatchObject({ code: 0 });
   expect((await run("status -f DIR")).err).toContain("no embedded node is running");
   await run("restore TMP/backup --peers none --data-dir TMP/new");
-  expect(await run("kv get a -f TMP/new")).toMatchObject({ err: "", out: "2\n" });
+  expect(await run("kv get a -f TMP/new")).toMatchObject({ err: "", out: "2" });
 });
 
 test.each(creating)("%s writes to a used dataDir, once it holds no node", async (line) => {
