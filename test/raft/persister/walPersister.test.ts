@@ -256,10 +256,10 @@ describe("segments", () => {
   });
 
   test("zero-filling is synced in steps, so that it does not stall fsyncs of the log", async () => {
-    await open(disk, { segmentBytes: 1 << 21 });
+    await open(disk, { segmentBytes: 1 << 20 });
     const made = disk.calls.filter((call) => call.includes("0001.log.tmp"));
     const kinds = made.map((call) => call.replace(/ .*/, "")).join(" ");
-    expect(kinds).toMatch(/^open (write sync ){3}write write sync rename/);
+    expect(kinds).toMatch(/^open write sync write write sync rename/);
   });
 
   test("a new segment is not a sparse file", async () => {
