@@ -36,7 +36,7 @@ def check_head(data, magic, name):
     """Validates the 64-byte header common to all files."""
     if len(data) < 64 or data[:8] != magic or u32(data, 60) != crc(data[:60]):
         raise Problem("CORRUPT", name, 0)
-    if u32(data, 8) != 8:
+    if u32(data, 8) != 9:
         raise Problem("UNSUPPORTED_FORMAT", name)
 
 
