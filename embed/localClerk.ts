@@ -101,8 +101,9 @@ export class LocalClerk extends Clerk {
       connect(_address, rpc, login) {
         const open = (): MprpcChannel => openLocalChannel(route, { ...rpc, credentials: login });
         const stub = new RaftServerRpcUtil("", new NodeChannels(open(), open, rpc.maxStreams));
-        const describe = (): string => route.name + (route.shortage && ` (${route.shortage})`);
-        return Object.assign(stub, { describe });
+        return Object.assign(stub, {
+          describe: () => route.name + (route.shortage && ` (${route.shortage})`),
+        });
       },
     });
   }
