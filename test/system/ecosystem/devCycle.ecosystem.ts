@@ -11,6 +11,7 @@ import { fetchText, killGroup, runTool, shareProject } from "./project.js";
 interface Tool {
   readonly name: string;
   readonly packages: readonly string[];
+  readonly storeFile?: string;
   /** They serve the result of `visit` at /visit. */
   readonly files: Readonly<Record<string, string>>;
   /** Like the other commands, arguments of Node.js. */
@@ -54,9 +55,10 @@ const tools: Tool[] = [
   {
     name: "Nuxt",
     packages: ["nuxt@4.7.1"],
+    storeFile: "server/lib/store.js",
     files: {
       "nuxt.config.js": "export default { telemetry: false, devtools: { enabled: false } };",
-      "server/routes/visit.js": `import { visit } from "../../lib/store.js";
+      "server/routes/visit.js": `import { visit } from "../lib/store.js";
         export default defineEventHandler(visit);`,
     },
     dev: "node_modules/.bin/nuxt dev",
@@ -98,13 +100,14 @@ const tools: Tool[] = [
   },
 ];
 
-describe.each(tools)("$name", ({ packages, files, dev, build, start }) => {
+describe.each(tools)("$name", (tool) => {
+  const { packages, storeFile = "lib/store.js", files, dev, build, start } = tool;
   const dir = shareProject(`${nodePackage}@24.24.0`, ...packages);
 
   test("keeps the data, and runs only the latest handler", async () => {
     // The sample applications would become part of the build.
     for (const name of ["app", "server.mjs"]) await rm(path.join(dir, name), { recursive: true });
-    for (const [file, text] of Object.entries({ ...files, "lib/store.js": store })) {
+    for (const [file, text] of Object.entries({ ...files, [storeFile]: store })) {
       await mkdir(path.dirname(path.join(dir, file)), { recursive: true });
       await writeFile(path.join(dir, file), text);
     }
@@ -134,7 +137,7 @@ describe.each(tools)("$name", ({ packages, files, dev, build, start }) => {
     await expectEdition(0);
     for (const edition of [1, 2]) {
       await writeFile(
-        path.join(dir, "lib/store.js"),
+        path.join(dir, storeFile),
         store.replace("edition = 0", `edition = ${edition}`),
       );
       await expectEdition(edition);
