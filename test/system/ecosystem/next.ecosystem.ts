@@ -81,6 +81,9 @@ describe.each(["--turbopack", "--webpack"])("Next.js with %s", (bundler) => {
 });
 
 test("the guide's application opens its store only when it serves", async () => {
+  // These routes of the sample application open the same store when they are imported.
+  for (const route of ["app/count", "app/features"])
+    await rm(path.join(dir, route), { recursive: true });
   await mkdir(path.join(dir, "lib"), { recursive: true });
   for (const file of ["lib/store.js", "app/page.jsx", "instrumentation.js"]) {
     await writeFile(path.join(dir, file), findBlock("embedding.md", `// ${file}`));
