@@ -27,7 +27,7 @@ const commands = {
       // This value is too large for a sync on the event loop.
       await node.clerk.put("key", `${i}`.padEnd(100_000));
       // A log that has only large entries would defer its snapshots.
-      await Promise.all(["a", "b", "c", "d"].map((key) => node.clerk.put(key, "")));
+      for (const key of ["a", "b", "c", "d"]) await node.clerk.put(key, "");
     }
   },
   get: async () => Number(await node.clerk.get("key")),

@@ -4,8 +4,9 @@ import { RequestError } from "../../../cluster/requestError.js";
 import { Outcome, type KvReply } from "../../../proto/keyValue.js";
 import { RpcStatus } from "../../../rpc/status.js";
 import type { FakeRequest } from "../../support/fakeNode.js";
+import { StoreModel } from "../../support/storeModel.js";
 import { settled } from "../../support/virtualClock.js";
-import { getFailure, knownHarness, openedHarness } from "../harness.js";
+import { getFailure, knownHarness, openedHarness, whileTimePasses } from "../harness.js";
 
 const getIds = ({ writes }: FakeRequest): number[] => writes.map((each) => each.requestId);
 const createReply = (revision: number, outcome: Outcome = Outcome.ok): KvReply => ({
@@ -67,6 +68,8 @@ describe("a batch of writes", () => {
       { requestId: 6, firstUnfinished: 4 },
     ]);
     nodes[1]!.only.replyKv({ replies: [createReply(7), createReply(8)] });
+    await settled();
+    expect(nodes[1]!.open).toEqual([]);
     expect([await puts[1], await puts[3]]).toEqual([{ revision: 7 }, { revision: 8 }]);
   });
 
@@ -143,6 +146,18 @@ describe("the gets of one tick", () => {
       await settled();
     }
     expect(nodes[0]!.open.map((each) => each.reading!.reads.length)).toEqual([1, 3, 1, 2]);
+  });
+
+  it("each get their own value", async () => {
+    const { clerk, nodes, clock } = knownHarness(1, settings);
+    const model = new StoreModel(clock);
+    nodes[0]!.onRequest = (request) => model.respond(request);
+    const keys = ["a", "b", "c"];
+    const values = await whileTimePasses(clock, async () => {
+      for (const key of keys) await clerk.put(key, key);
+      return Promise.all(keys.map((key) => clerk.get(key)));
+    });
+    expect(values).toEqual(keys);
   });
 
   it("keep their own deadlines", async () => {

@@ -49,8 +49,21 @@ int fdatasync(int fd) {
   return real(fd);
 }
 
+/* The offsets plus 1 of each descriptor's last two writes. Reading them back hits the page cache, and not the disk. */
+#define MAX_FDS 1024
+static off64_t written[MAX_FDS][2];
+
+static int is_cached(int fd, size_t count, off64_t offset) {
+  if (fd < 0 || fd >= MAX_FDS || count > 4096) return 0;
+  return written[fd][0] == offset + 1 || written[fd][1] == offset + 1;
+}
+
 ssize_t pwrite64(int fd, const void *bytes, size_t count, off64_t offset) {
   if (fails("pwrite", fd)) return -1;
+  if (fd >= 0 && fd < MAX_FDS) {
+    written[fd][1] = written[fd][0];
+    written[fd][0] = offset + 1;
+  }
   ssize_t (*real)(int, const void *, size_t, off64_t) = dlsym(RTLD_NEXT, "pwrite64");
   return real(fd, bytes, count, offset);
 }
@@ -60,7 +73,7 @@ ssize_t pwrite(int fd, const void *bytes, size_t count, off_t offset) {
 }
 
 ssize_t pread64(int fd, void *bytes, size_t count, off64_t offset) {
-  if (fails("pread", fd)) return -1;
+  if (!is_cached(fd, count, offset) && fails("pread", fd)) return -1;
   ssize_t (*real)(int, void *, size_t, off64_t) = dlsym(RTLD_NEXT, "pread64");
   return real(fd, bytes, count, offset);
 }

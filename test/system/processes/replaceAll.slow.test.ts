@@ -12,15 +12,13 @@ const rounds = Number(process.env["MEMBER_ROUNDS"] ?? 1);
 
 let clerk: Clerk;
 
-/** Watches a counter and expects each value exactly once, in order, up to the final value `last`. */
-async function followCounter(fromRevision: number, last: Promise<number>): Promise<number> {
+/** Watches a counter and expects each value exactly once, in order, up to its final value. */
+async function followCounter(fromRevision: number, over: { count: number }): Promise<number> {
   let seen = 0;
-  let end = Infinity;
-  void last.then((count) => (end = count));
   for await (const event of clerk.watch("counter", { fromRevision })) {
     if (event.type !== "put") throw new Error(`the watch missed events: got ${event.type}`);
     expect(Number(event.value)).toBe(++seen);
-    if (seen === end) return seen;
+    if (seen === over.count) return seen;
   }
   return seen;
 }
@@ -31,16 +29,18 @@ test(
     const cluster = await startProcesses(3, ["snapshotLogBytes=100000"]);
     clerk = cluster.client;
     const { revision } = await clerk.put("counter", "0");
-    const over = { now: false };
+    const over = { now: false, count: Infinity };
     const appenders = new Appenders(clerk, 4, callPauseMs);
     const counting = (async () => {
       for (let count = 1; ; count++) {
+        // Announce the final value first, because its event may arrive before the put's reply.
+        if (over.now) over.count = count;
         await clerk.put("counter", `${count}`);
-        if (over.now) return count;
+        if (over.count === count) return count;
         await sleep(callPauseMs);
       }
     })();
-    const following = followCounter(revision + 1, counting);
+    const following = followCounter(revision + 1, over);
     for (let round = 0; round < rounds; round++)
       for (const id of await settledVoters(cluster)) await replaceNode(cluster, id);
     await addNode(cluster);
