@@ -38,7 +38,7 @@ export async function openStore(
   return node;
 }
 
-async function hasStoreWithoutAddress(dataDir: string): Promise<boolean> {
+export async function hasStoreWithoutAddress(dataDir: string): Promise<boolean> {
   const [id] = findNodeIds(readdirSync(dataDir));
   const state = id === undefined ? null : await readMemberState(path.join(dataDir, `node${id}`));
   const { application, members: list } = state ?? {};

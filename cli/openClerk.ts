@@ -3,8 +3,9 @@ import { Clerk, type ClerkSettings } from "../clerk/clerk.js";
 import { ClerkError } from "../clerk/clerkError.js";
 import { callMethod } from "../clerk/clusterMembers.js";
 import { type Login, type Security } from "../clerk/login.js";
+import { LeaseHolder } from "../embed/leaseHolder.js";
 import { LocalClerk, LocalRoute } from "../embed/localClerk.js";
-import { findLocalRoute, openStore } from "./localNode.js";
+import { findLocalRoute, hasStoreWithoutAddress, openStore } from "./localNode.js";
 import { stripComment } from "../lib/comments.js";
 import {
   exitCodes,
@@ -69,8 +70,16 @@ export async function withClerk<T>(
   const dataDir = isDirectory(configPath) ? path.resolve(configPath) : undefined;
   const node = dataDir && opensStore ? await openStore(dataDir, terminal) : undefined;
   const route = dataDir && (node ? new LocalRoute(dataDir) : await findLocalRoute(dataDir));
+  const holder =
+    dataDir && opensStore && (await hasStoreWithoutAddress(dataDir))
+      ? new LeaseHolder(dataDir)
+      : undefined;
   const clerk = route
-    ? new LocalClerk(route, { login: security.login, ...options })
+    ? new LocalClerk(route, {
+        login: security.login,
+        chooseLeaseId: holder?.chooseLeaseId,
+        ...options,
+      })
     : new Clerk(configPath, { ...security, ...options });
   const stopWarning = warnUntilConnected(clerk, terminal);
   try {
@@ -78,6 +87,7 @@ export async function withClerk<T>(
   } finally {
     stopWarning();
     await clerk.close();
+    holder?.close();
     await node?.close();
   }
 }

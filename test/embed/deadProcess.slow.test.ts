@@ -4,7 +4,7 @@ import { join } from "node:path";
 import { describe, expect, test } from "vitest";
 import type { StartNodeOptions } from "../../embed/index.js";
 import { eventually } from "../support/eventually.js";
-import type { Subprocess } from "../support/subprocess.js";
+import { Subprocess } from "../support/subprocess.js";
 import { tempDir } from "../support/tempDir.js";
 import { planInstances, runProgram, start, startProcess } from "./instances.js";
 
@@ -38,6 +38,7 @@ async function isFreeAtStart(options: StartNodeOptions): Promise<boolean> {
 describe.runIf(process.platform === "linux")("the leases of a process", () => {
   test.each([
     ["is killed", "process.kill(process.pid, 'SIGKILL')", "data"],
+    ["runs out of work", "", "data"],
     ["exits, with a long path", "process.exit()", "d".repeat(120)],
   ])("are gone at the next start if it %s", async (_, end, name) => {
     const dataDir = join(tempDir(), name);
@@ -106,6 +107,16 @@ describe.runIf(process.platform === "linux")("the leases of a process", () => {
     rmSync(join(dataDir, listSockets(dataDir)[0]!));
     expect(await isFreeAtStart({ dataDir })).toBe(false);
     await kill(holder);
+  });
+
+  test("end with a command that holds a lock", async () => {
+    const dataDir = tempDir();
+    const { clerk } = await start({ dataDir });
+    const args = ["kv", "lock", "job", "--ttl", "3600000", "-f", dataDir];
+    const command = new Subprocess(["dist/cli/main.js", ...args]);
+    await command.prints("KV_TOKEN");
+    await kill(command);
+    expect(await clerk.lock("job")).toBeDefined();
   });
 
   test("outlive it if the node has an address", async () => {
