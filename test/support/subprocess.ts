@@ -22,7 +22,13 @@ export class Subprocess {
   }
 
   prints(text: string): Promise<true> {
-    return eventually(`the output to contain ${text}`, async () => this.out.includes(text));
+    return eventually(`the output to contain ${text}`, async () => this.out.includes(text)).catch(
+      (error: Error) => {
+        throw new Error(
+          `${error.message}\nstdout: ${this.out.slice(-2_000)}\nstderr: ${this.err.slice(-2_000)}`,
+        );
+      },
+    );
   }
 
   /** Writes `input` to stdin, if there is any, and waits for the process to exit. */
