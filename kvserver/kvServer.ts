@@ -31,6 +31,7 @@ import { decodeBoostOp, isBoostOp } from "./state/cpp/boostOp.js";
 import {
   accessKind,
   batchKind,
+  countBatchWrites,
   decodeWrites,
   getWriteCredential,
   leaseKind,
@@ -231,7 +232,7 @@ export class KvServer extends ReplicaServer<KvStateMachine, KvOptions> implement
   }
 
   protected override onAppended(command: Uint8Array): void {
-    if (command[0] === batchKind) this.#extraWriteCount += decodeWrites(command).length - 1;
+    if (command[0] === batchKind) this.#extraWriteCount += countBatchWrites(command) - 1;
   }
 
   protected override addsNoData(command: Uint8Array): boolean {

@@ -9,7 +9,7 @@ import { dirname, join } from "node:path";
 import { getErrorCode } from "./errors.js";
 import { callOnPath, Descriptor } from "./fileCalls.js";
 import { findShortage } from "./shortage.js";
-import { setTimeout, sleep } from "./timers.js";
+import { sleep } from "./timers.js";
 
 /** Bytes that `unlink` frees per step, which takes 1 to 2 ms. */
 const unlinkStepBytes = 4 * 1024 * 1024;
@@ -204,7 +204,7 @@ async function truncateInSteps(file: Descriptor): Promise<void> {
     if (nlink > 0) return;
     for (let left = size - unlinkStepBytes; left > 0; left -= unlinkStepBytes) {
       await file.call("ftruncate", left);
-      await new Promise((resolve) => setTimeout(resolve, unlinkPauseMs).unref());
+      await sleep(unlinkPauseMs, undefined, { ref: false });
     }
   } catch {
     // Closing the file frees the remaining space.

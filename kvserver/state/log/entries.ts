@@ -18,6 +18,7 @@ import {
   writeRequestCodec,
   type ReceivedWrite,
 } from "../../../proto/keyValueCodecs.js";
+import { MessageReader } from "../../../rpc/messageReader.js";
 
 export const writeKind = 1;
 export const leaseKind = 2;
@@ -130,6 +131,14 @@ export function decodeWrites(command: Uint8Array): readonly WriteRequest[] {
   if (command[0] === writeKind) return [decodeWrite(command)];
   return writeBatchRequestCodec.decodePart!(command, getRequestOffset(command), command.length)
     .writes;
+}
+
+/** Returns the number of writes in a Batch that a node has validated, without decoding them. */
+export function countBatchWrites(command: Uint8Array): number {
+  const reader = new MessageReader(command.subarray(getRequestOffset(command)));
+  let count = 0;
+  for (; reader.pos < reader.len; count++) reader.skipType(reader.tag() & 7);
+  return count;
 }
 
 /** Decodes an Access command. The document is a zero-copy view. */
