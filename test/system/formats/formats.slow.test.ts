@@ -29,6 +29,7 @@ import { eventually, waitTimeoutMs } from "../../support/eventually.js";
 import { closeAfterTest, startNodes } from "../../support/fixtures.js";
 import { freePorts } from "../../support/freePorts.js";
 import { bytes, type InProcessCluster } from "../../support/inProcessCluster.js";
+import { silentPeer } from "../../support/raftPeers.js";
 import { tempDir } from "../../support/tempDir.js";
 import { runInTerminal } from "../../support/terminal.js";
 import {
@@ -234,6 +235,8 @@ async function startLaggingNode(version: string): Promise<{ node: KvNode; port: 
     settings: readSettings(config),
     dataDir: loadDirectory(version, "lagging", tempDir()),
     newNode: "join",
+    // A real connection would be refused, so the node would consider its leader dead and ignore its TimeoutNow.
+    connect: silentPeer,
     version: "current",
     log: silentLogger,
   });
