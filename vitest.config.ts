@@ -4,7 +4,7 @@ import { defineConfig } from "vitest/config";
 delete process.env["NODE_EXTRA_CA_CERTS"];
 
 const all = ["test/**/*.test.ts"];
-/** These start many clusters, inject faults, attack servers, or drive a browser or etcd's programs. */
+/** These take seconds of CPU time each: they start many clusters, inject faults, try random inputs, or drive a browser. */
 const slow = ["test/**/*.slow.test.ts"];
 /** The server simulation replaces its process's global timers. */
 const withoutTimers = ["test/sim/{servers,labs/kv}/*.test.ts"];

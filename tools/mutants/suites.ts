@@ -14,7 +14,7 @@ const servers = {
 /** The arguments of `vitest run` for each suite. */
 const suites: Readonly<Record<Layer, Readonly<Record<SuiteName, readonly string[]>>>> = {
   core: {
-    seeds: ["test/sim/core/seeds.test.ts"],
+    seeds: ["test/sim/core/seeds.slow.test.ts"],
     scenarios: ["test/sim/labs/raft/", "test/sim/core/scenarios.test.ts"],
     rules: ["test/raft/core/"],
   },
@@ -51,11 +51,11 @@ const suites: Readonly<Record<Layer, Readonly<Record<SuiteName, readonly string[
   members: { ...servers, rules: ["test/cluster/members/"] },
   backup: {
     seeds: ["test/cluster/backup/backup.test.ts", "test/cluster/backup/newCluster.test.ts"],
-    scenarios: ["test/cluster/backup/restore.test.ts", "test/cli/data/recover.test.ts"],
+    scenarios: ["test/cluster/backup/restore.test.ts", "test/cli/data/recover.slow.test.ts"],
     rules: ["test/cluster/status/maintenanceService.test.ts"],
   },
   store: {
-    seeds: ["test/kvserver/mvcc/slowReaders.test.ts"],
+    seeds: ["test/kvserver/mvcc/slowReaders.slow.test.ts"],
     scenarios: ["test/kvserver/state/"],
     rules: ["test/kvserver/mvcc/versionedStore.test.ts"],
   },
@@ -64,7 +64,7 @@ const suites: Readonly<Record<Layer, Readonly<Record<SuiteName, readonly string[
     seeds: ["test/sim/servers/etcd.slow.test.ts"],
     rules: [
       "test/cluster/replica/appliedState.test.ts",
-      "test/cluster/replica/forwarding.test.ts",
+      "test/cluster/replica/forwarding.slow.test.ts",
       "test/kvserver/requests/largeRequests.slow.test.ts",
     ],
   },
@@ -78,14 +78,14 @@ const suites: Readonly<Record<Layer, Readonly<Record<SuiteName, readonly string[
   register: { seeds: [], scenarios: [], rules: ["test/clerk/recipes/register.slow.test.ts"] },
   replica: { seeds: [], scenarios: [], rules: ["test/embed/machine/stateMachine.slow.test.ts"] },
   watch: {
-    seeds: ["test/kvserver/watch/seeds.test.ts"],
-    scenarios: ["test/kvserver/watch/watch.test.ts"],
+    seeds: ["test/kvserver/watch/seeds.slow.test.ts"],
+    scenarios: ["test/kvserver/watch/watch.slow.test.ts"],
     rules: ["test/kvserver/watch/watchHub.test.ts"],
   },
   directory: {
     seeds: [],
     scenarios: [],
-    rules: ["test/raft/persister/lostFiles.test.ts", "test/embed/storeId.test.ts"],
+    rules: ["test/raft/persister/lostFiles.slow.test.ts", "test/embed/storeId.slow.test.ts"],
   },
   storage: {
     ...servers,
@@ -104,17 +104,17 @@ const suites: Readonly<Record<Layer, Readonly<Record<SuiteName, readonly string[
     ],
   },
   rpc: {
-    seeds: ["test/rpc/fuzz/fuzz.test.ts"],
+    seeds: ["test/rpc/fuzz/fuzz.slow.test.ts"],
     scenarios: ["test/rpc/soak.test.ts"],
     rules: [
       "test/rpc/calls.test.ts",
       "test/rpc/server/admission.test.ts",
       "test/rpc/server/drain.test.ts",
       "test/rpc/server/handlerFaults.test.ts",
-      "test/rpc/server/reusedReplies.test.ts",
+      "test/rpc/server/reusedReplies.slow.test.ts",
       "test/rpc/lifecycle.test.ts",
-      "test/rpc/limits.test.ts",
-      "test/rpc/requestStreams.test.ts",
+      "test/rpc/limits.slow.test.ts",
+      "test/rpc/requestStreams.slow.test.ts",
       "test/rpc/streamCredit.test.ts",
       "test/rpc/streams.test.ts",
       "test/rpc/tls/tlsDirectory.test.ts",
@@ -122,7 +122,7 @@ const suites: Readonly<Record<Layer, Readonly<Record<SuiteName, readonly string[
     ],
   },
   http2: {
-    seeds: ["test/rpc/fuzz/http2Fuzz.test.ts"],
+    seeds: ["test/rpc/fuzz/http2Fuzz.slow.test.ts"],
     scenarios: ["test/rpc/http2/clients.test.ts"],
     rules: [
       "test/rpc/grpc/streams.test.ts",

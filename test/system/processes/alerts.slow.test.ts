@@ -1,4 +1,4 @@
-/** Covers the alerts in docs/alerts.yml that `incidents.test.ts` does not trigger. */
+/** Covers the alerts in docs/alerts.yml that `incidents.slow.test.ts` does not trigger. */
 import { expect, test } from "vitest";
 import { getInternals } from "../../../clerk/clerk.js";
 import { diagnose } from "../../../cluster/admin/diagnosis/diagnosis.js";

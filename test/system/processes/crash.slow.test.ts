@@ -5,7 +5,7 @@ import { ProcessCluster } from "../../support/processCluster.js";
 import { Workload } from "./workload.js";
 import { closeAfterTest } from "../../support/fixtures.js";
 
-/** Kills and pauses real processes under load. See `killLoop.test.ts` for randomized kills. */
+/** Kills and pauses real processes under load. See `killLoop.slow.test.ts` for randomized kills. */
 
 let cluster: ProcessCluster;
 let clerk: Clerk;

@@ -1,4 +1,4 @@
-/** What etcd 3.7 responds to each method, by caller and with or without a quorum. See methods.test.ts. */
+/** What etcd 3.7 responds to each method, by caller and with or without a quorum. See methods.slow.test.ts. */
 import { etcdserverpb as pb } from "../../../../kvserver/api/etcd/gen/messages.js";
 
 /** "ok", or an error as its status and message. One for each of `callerNames`. */

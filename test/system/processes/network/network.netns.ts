@@ -1,4 +1,4 @@
-/** Full and partial network partitions between real nodes. Run by `network.test.ts`. */
+/** Full and partial network partitions between real nodes. Run by `network.slow.test.ts`. */
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
 import { type Clerk, ClerkError } from "../../../../clerk/index.js";
 import { command as doctor } from "../../../../cli/doctor.js";
