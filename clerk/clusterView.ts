@@ -163,26 +163,28 @@ export class ClusterView {
     return nearest;
   }
 
-  /** @param hint the leader's ID plus 1 if `endpoint` has forwarded the call; otherwise 0. */
-  onServed(endpoint: Endpoint, hint: number): void {
+  /** @param leaderId is set only if `endpoint` has forwarded the call. */
+  onServed(endpoint: Endpoint, leaderId: number | undefined): void {
     this.#at(endpoint).knowsLeader = true;
-    if (hint !== 0) this.refresh();
+    if (leaderId !== undefined) this.refresh();
     else if (endpoint !== this.current && this.#endpoints.includes(endpoint))
       this.current = endpoint;
   }
 
-  /** @param hint the leader's ID plus 1, or 0 if the node, which is not the leader, has named none. */
-  onRedirected(endpoint: Endpoint, hint: number): void {
+  /** @param leaderId the leader that `endpoint` has named, if any. */
+  onRedirected(endpoint: Endpoint, leaderId: number | undefined): void {
     // A C++ node never names the leader, even if it knows one, so assume that it does.
-    this.#at(endpoint).knowsLeader = hint !== 0 || endpoint.stub.protocolVersion === 1;
-    this.onFailed(endpoint, hint);
+    this.#at(endpoint).knowsLeader = leaderId !== undefined || endpoint.stub.protocolVersion === 1;
+    this.onFailed(endpoint, leaderId);
   }
 
   /** When a node goes down, many calls fail on it, and only the first failure changes `current`. */
-  onFailed(endpoint: Endpoint, hint = 0): void {
+  onFailed(endpoint: Endpoint, leaderId?: number): void {
     this.#at(endpoint).roundTripMs = Infinity;
-    if (endpoint === this.current)
-      this.current = this.findUntried(this.find(hint - 1) ?? endpoint, [endpoint]) ?? endpoint;
+    if (endpoint === this.current) {
+      const leader = leaderId === undefined ? undefined : this.find(leaderId);
+      this.current = this.findUntried(leader ?? endpoint, [endpoint]) ?? endpoint;
+    }
     this.refresh();
   }
 

@@ -125,8 +125,10 @@ export class RetryLoop {
       return result;
     }
     const { outcome, leader } = result;
+    // A reply carries the leader's ID plus 1, because 0 means that it names none.
+    const leaderId = leader === 0 ? undefined : leader - 1;
     if (outcome === Outcome.wrongLeader) {
-      this.#view.onRedirected(endpoint, leader);
+      this.#view.onRedirected(endpoint, leaderId);
       call.record(endpoint.address, notLeader);
       return notLeader;
     }
@@ -141,7 +143,7 @@ export class RetryLoop {
     }
     if (isWrite && this.#areWritesSlow) this.#measureWrite(now);
     if (at === undefined) {
-      this.#view.onServed(endpoint, leader);
+      this.#view.onServed(endpoint, leaderId);
       this.retryNow();
     }
     return result;
