@@ -82,7 +82,7 @@ export function createPolicyWithoutUsers(clientAccess: ClientAccess): AccessPoli
   };
 }
 
-/** Whether a client has full access while there are no users. Plaintext is accepted only on loopback or if `clientAccess` allows it. */
+/** Whether a client has full access while access control is disabled. Plaintext is accepted only on loopback or if `clientAccess` allows it. */
 export function isTrusted(
   { encrypted, identity }: CallOrigin,
   clientAccess: ClientAccess,

@@ -7,7 +7,7 @@ const rejections = {
   /** The write does not fit in a log entry. */
   tooLarge: RpcStatus.INVALID_ARGUMENT,
   unauthenticated: RpcStatus.UNAUTHENTICATED,
-  /** No users exist yet, so only a client certificate grants access. */
+  /** Access control is disabled, so only a client certificate grants access. */
   noCertificate: RpcStatus.UNAUTHENTICATED,
   denied: RpcStatus.PERMISSION_DENIED,
   /** A queue or a memory budget is full. A later attempt may succeed. */

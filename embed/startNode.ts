@@ -37,8 +37,8 @@ export interface StartNodeOptions extends EmbedOptions<StoreSettings> {
         /** See `ClerkSettings.clock`. */
         readonly clock?: Clock | undefined;
         /**
-         * Once users exist, the Clerk acts as this user. Default: `root`, like any client that authenticates with the
-         * secret. That user must then exist.
+         * Once access control is enabled, the Clerk acts as this user. Default: `root`, like any client that
+         * authenticates with the secret. That user must then exist.
          */
         readonly login?: Login | undefined;
       })

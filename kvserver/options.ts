@@ -33,7 +33,7 @@ const cppTable = {
     "",
     "a name of 1 to 256 characters",
     (name) => name.length <= 256,
-    "User whose permissions apply to unencrypted protocol v1 (C++) clients, which cannot log in. If users exist and this is unset, such clients are denied access.",
+    "User whose permissions apply to unencrypted protocol v1 (C++) clients, which cannot log in. If access control is enabled and this is unset, such clients are denied access.",
   ),
 };
 

@@ -350,8 +350,8 @@ export class ReplicatedStore implements Store {
   }
 
   /**
-   * Decides whether a request that needs the leader is redirected on arrival. If the leader turns out to be missing
-   * later, `PendingRequests.redirectOrRetry` decides, or `Proposals` for a log entry.
+   * Decides whether a request that needs the leader is redirected on arrival. For a read, `Wait.needsLeader` decides.
+   * If the leader turns out to be missing later, `PendingRequests.redirectOrRetry` decides, or `Proposals` for a log entry.
    */
   #mustRedirect(options: RequestOptions): boolean {
     return options.redirects === true && !this.#config.raft.getState().isLeader;

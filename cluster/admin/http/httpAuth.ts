@@ -91,7 +91,7 @@ export async function identifyCaller(
       if (isTokenInvalid()) return null;
       const user = access.getUserForStatus(origin);
       if (user.rejection === null) return user.statusDetail;
-      // Until users exist, a local browser has no way to authenticate: loopback is served without TLS.
+      // Without access control, a local browser has no way to authenticate: loopback is served without TLS.
       return isLocal && !access.isAuthEnabled ? "full" : null;
     },
   };

@@ -493,6 +493,18 @@ testPage("docs/guides/embedding.md", async (page, machines) => {
   await own.retry("mprpc-raft member list | grep '3 of 3 voters'");
 });
 
+testPage("docs/guides/adapters.md", async (page, { own }) => {
+  const [sessions, cache] = page.code("js");
+  own.write("app.mjs", sessions!);
+  for (const count of [1, 2]) {
+    await own.start(page.shell("node app.mjs")).prints("listening");
+    expect(await own.run("curl -s -b cookies -c cookies localhost:8080")).toBe(`view ${count}\n`);
+    await own.stop();
+  }
+  own.write("cache.mjs", cache!);
+  expect(await own.run("node cache.mjs")).toBe(page.code("text")[0]);
+});
+
 testPage("docs/guides/rpc.md", async (page, { own }) => {
   await own.run(page.shell("npm init"));
   const [echo, shop] = page.code("proto");

@@ -49,11 +49,10 @@ async function runTyped(code: string): Promise<string> {
   return run(await readFile(path.join(dir, "typed.js"), "utf8"));
 }
 
-async function run(code: string, env = process.env): Promise<string> {
+async function run(code: string): Promise<string> {
   const file = path.join(dir, "snippet.mjs");
   await writeFile(file, code);
-  return (await execute(process.execPath, [file], { cwd: dir, env, timeout: waitTimeoutMs }))
-    .stdout;
+  return (await execute(process.execPath, [file], { cwd: dir, timeout: waitTimeoutMs })).stdout;
 }
 
 /** Returns the statements in the last column of a page's tables. */
@@ -126,10 +125,4 @@ it.each(["data-model", "locks"])("the code in docs/guides/%s.md runs", async (na
   const page = readPage(`docs/guides/${name}.md`);
   const code = blocks(page, "ts").replace("nodes.conf", await startServer());
   expect(await runTyped(code)).toBe(blocks(page, "text"));
-});
-
-it("the code in docs/guides/adapters.md runs", async () => {
-  const page = readPage("docs/guides/adapters.md");
-  const code = blocks(page, "js").replace("nodes.conf", await startServer());
-  expect(await run(code, { ...process.env, COOKIE_SECRET: "secret" })).toBe(blocks(page, "text"));
 });
