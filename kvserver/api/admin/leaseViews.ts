@@ -4,6 +4,7 @@ import { prefixRange, SortBy, type Range } from "../../../proto/keyValue.js";
 import { decodeEntries } from "../../../proto/keyValueCodecs.js";
 import { createRead } from "../../../proto/keyValueParts.js";
 import { isQueueKey } from "../../../clerk/locks/waitQueue.js";
+import { prefixes, queuesPrefix } from "../../../clerk/recipes/queueKeys.js";
 import type { RevisionAge } from "../../requests/revisionTimes.js";
 import type { FrontEndParts } from "../../requests/serviceParts.js";
 import type { User } from "../../state/users/users.js";
@@ -29,6 +30,8 @@ const query = { maxLeases: maxListed.leases, maxKeysPerLease: maxListed.keysPerL
 const holderBytesShown = 200;
 /** An age is reported as a lower bound if its uncertainty exceeds both of these. */
 const [ageToleranceMs, ageToleranceShare] = [5_000, 1 / 8];
+/** The key of a job queue's worker ends in its lease ID, like the key of a lock. */
+const workerKeyPattern = new RegExp(`${queuesPrefix}[^/]+/${prefixes.workers}[^/]+$`);
 
 /** Lists locks, other leases, and this node's watchers. */
 export async function listLeases(server: Server, caller: StoreCaller): Promise<LeaseList> {
@@ -51,7 +54,9 @@ async function toLeaseViews(
   leases: readonly LeaseInfo[],
 ): Promise<LeaseView[]> {
   const isLockKey = (key: Uint8Array, id: Uint8Array): boolean =>
-    isQueueKey(key, id) && user.read.includes(getQueue(key));
+    isQueueKey(key, id) &&
+    !workerKeyPattern.test(toLatin1(key)) &&
+    user.read.includes(getQueue(key));
   const lockKeys = leases.flatMap(({ id, keys }) => keys.filter((key) => isLockKey(key, id)));
   const queues = new Map(lockKeys.map((key) => [getQueueId(key), getQueue(key)]));
   const oldest = { sortBy: SortBy.createRevision, limit: 1, keysOnly: true, withCount: true };

@@ -70,7 +70,7 @@ export function Locks() {
             }))}
         />
       </Card>
-      <Card title="Other leases">
+      <Card title="Other leases" class="long-keys">
         <Table
           columns={["Attached keys", "Lease", ...ownerColumn, "TTL", "Expires in"]}
           ifEmpty={isComplete ? "No other leases." : "None to show."}
@@ -86,7 +86,7 @@ export function Locks() {
           }))}
         />
       </Card>
-      <Card title="Watchers" note={`on this node${watcherLimit}`}>
+      <Card title="Watchers" note={`on this node${watcherLimit}`} class="long-keys">
         <Table
           columns={["Key ranges", "Client", "User", "Lag (revisions)"]}
           ifEmpty={showsAll ? "No watchers." : "None to show."}

@@ -235,7 +235,7 @@ async function startLaggingNode(version: string): Promise<{ node: KvNode; port: 
     settings: readSettings(config),
     dataDir: loadDirectory(version, "lagging", tempDir()),
     newNode: "join",
-    // A real connection would be refused, so the node would consider its leader dead and ignore its TimeoutNow.
+    // After an ECONNREFUSED, the node would consider its leader dead and ignore its TimeoutNow.
     connect: silentPeer,
     version: "current",
     log: silentLogger,

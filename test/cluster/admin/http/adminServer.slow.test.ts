@@ -3,6 +3,7 @@ import { once } from "node:events";
 import { request as httpRequest, type IncomingMessage } from "node:http";
 import { hostname } from "node:os";
 import { afterAll, beforeAll, expect, it } from "vitest";
+import { Queue } from "../../../../clerk/recipes/index.js";
 import type { Overview } from "../../../../cluster/admin/apiTypes.js";
 import type { KeyPage, KeyView, LeaseList } from "../../../../kvserver/api/admin/storeApiTypes.js";
 import { freePorts } from "../../../support/freePorts.js";
@@ -142,6 +143,19 @@ it("shows locks, their holders and waiters, and watchers", async () => {
   stopped.abort();
   await waiting;
   await lock.release();
+});
+
+it("does not mistake the workers of a queue for the holders of a lock", async () => {
+  const clerk = cluster.clerk();
+  const queue = new Queue(clerk.namespace("shop/"), "emails");
+  for (let count = 0; count < 3; count++) queue.work(() => {});
+  await eventually("the workers to start", async () => (await queue.counts()).workers === 3);
+  await clerk.lock("queues/emails/workers");
+  const { leases } = await json<LeaseList>("/api/leases");
+  await clerk.close();
+  expect(leases.flatMap(({ locks }) => locks)).toMatchObject([
+    { name: expect.stringContaining(".mprpc/locks/") },
+  ]);
 });
 
 it("reports how many leases it omits, since one of them may hold a lock", async () => {
