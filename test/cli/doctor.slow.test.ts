@@ -13,13 +13,13 @@ import { observe } from "../../cluster/admin/observer.js";
 import { startKvNode, type KvNode } from "../../kvserver/kvNode.js";
 import { MaintenanceMethods } from "../../proto/index.js";
 import { closeLater } from "../support/cleanup.js";
-import { waitTimeoutMs } from "../support/eventually.js";
+import { waitForDiagnosis, waitTimeoutMs } from "../support/eventually.js";
 import { freePorts } from "../support/freePorts.js";
 import type { Address } from "../support/processCluster.js";
 import { readCertificateId } from "../support/nodeIdentity.js";
 import { runInTerminal } from "../support/terminal.js";
 import { closeAfterTest, startNodes } from "../support/fixtures.js";
-import type { InProcessCluster } from "../support/inProcessCluster.js";
+import { steadyLeader, type InProcessCluster } from "../support/inProcessCluster.js";
 import { startSecured } from "../support/access.js";
 
 /** Reruns `mprpc-raft doctor` until its output contains all `texts`, and returns the output. */
@@ -30,12 +30,12 @@ function expectDiagnosis(
   env: Record<string, string> = {},
 ): Promise<Verdict> {
   const addresses = nodes.map(({ host, port }) => `${host}:${port}`).join(",");
-  return vi.waitFor(async () => {
+  return waitForDiagnosis(async () => {
     const { out } = await runInTerminal(doctor, ["-f", addresses, "--json", ...flags], { env });
     for (const text of texts) expect(out).toContain(text);
     expect(out).not.toContain("data recover");
     return JSON.parse(out) as Verdict;
-  }, waitTimeoutMs);
+  });
 }
 
 /** Starts a stopped node with an empty data directory and a config file that lists only `nodes`. */
@@ -57,12 +57,12 @@ async function startEmpty(
 
 /** Waits until the admin UI of `node` has exactly these findings. */
 function expectOwnFindings(node: KvNode, ids: readonly string[]): Promise<void> {
-  return vi.waitFor(async () => {
+  return waitForDiagnosis(async () => {
     const { nodes, atMs } = await observe(node.server);
     // A busy machine can have a slow disk.
     const findings = diagnose(nodes, atMs).findings.filter(({ id }) => id !== "disk-slow");
     expect(findings.map(({ id }) => id)).toEqual(ids);
-  }, waitTimeoutMs);
+  });
 }
 
 describe("a cluster without TLS", () => {
@@ -76,7 +76,7 @@ describe("a cluster without TLS", () => {
     "with a broken link between followers gets the same verdict from every node: %o",
     async (provided) => {
       const { size, faultTolerance, isOneWay } = provided;
-      cluster = await startNodes(size);
+      cluster = await startNodes(size, steadyLeader);
       await expectDiagnosis(cluster.nodes, ["Healthy.", `"faultTolerance":${faultTolerance + 1}`]);
       const leader = await cluster.leader();
       const [a, b] = [...cluster.nodes.keys()].filter((id) => id !== leader) as [number, number];
@@ -87,13 +87,13 @@ describe("a cluster without TLS", () => {
         `The cluster is available, but peer connections are failing: ${link}`,
         `"faultTolerance":${faultTolerance}`,
       ];
-      await vi.waitFor(async () => {
+      await waitForDiagnosis(async () => {
         const { sentence } = await expectDiagnosis(cluster.nodes, texts);
         for (const id of cluster.nodes.keys()) {
           const { nodes, atMs } = await observe(cluster.node(id).server);
           expect(diagnose(nodes, atMs)).toMatchObject({ sentence, faultTolerance });
         }
-      }, waitTimeoutMs);
+      });
     },
   );
 

@@ -12,7 +12,7 @@ import { command as status } from "../../cli/status.js";
 import { command as user } from "../../cli/user.js";
 import type { Command } from "../../cli/commandLine.js";
 import { endOfKeys } from "../../proto/keyValue.js";
-import { waitTimeoutMs } from "../support/eventually.js";
+import { waitForDiagnosis, waitTimeoutMs } from "../support/eventually.js";
 import { mprpcScript } from "../support/processCluster.js";
 import {
   outputOf,
@@ -21,13 +21,13 @@ import {
   type TestTerminal,
 } from "../support/terminal.js";
 import { shareTempDir } from "../support/tempDir.js";
-import { InProcessCluster } from "../support/inProcessCluster.js";
+import { InProcessCluster, steadyLeader } from "../support/inProcessCluster.js";
 import { hasTool } from "../support/tools.js";
 
 const directory = shareTempDir();
 let cluster: InProcessCluster;
 
-beforeAll(async () => (cluster = await InProcessCluster.start()));
+beforeAll(async () => (cluster = await InProcessCluster.start(3, steadyLeader)));
 afterAll(() => cluster.close());
 
 function run(
@@ -113,11 +113,13 @@ it("let the doctor inspect nodes that hide their details from unauthenticated cl
   expect(anonymous.out).not.toContain("Healthy");
   expect(anonymous.out).toContain("Authenticate as a user with read permission for all keys");
   const env = { KV_USER: "root", KV_PASSWORD: "new" };
-  const { code, out } = await run(doctor, `-f ${cluster.nodesFile}`, "", { env });
-  expect(code).toBe(0);
-  expect(out).toMatch(
-    /^Cluster ID: [0-9a-f]{32}\nHistory: .*\nHealthy\. Tolerates 1 node failure\.\n\nnotice: Users and roles are no security boundary.*\n.*\n.*\n$/,
-  );
+  await waitForDiagnosis(async () => {
+    const { code, out } = await run(doctor, `-f ${cluster.nodesFile}`, "", { env });
+    expect(out).toMatch(
+      /^Cluster ID: [0-9a-f]{32}\nHistory: .*\nHealthy\. Tolerates 1 node failure\.\n\nnotice: Users and roles are no security boundary.*\n.*\n.*\n$/,
+    );
+    expect(code).toBe(0);
+  });
 });
 
 it("limit status to what the nodes report to a user with restricted permissions", async () => {

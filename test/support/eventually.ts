@@ -22,3 +22,23 @@ export async function eventually<T>(
     await new Promise((resolve) => setTimeout(resolve, pauseMs));
   }
 }
+
+/**
+ * Retries `check`, which asserts on the diagnosis of in-process nodes, until it passes. On timeout, throws its last error.
+ *
+ * Such nodes share the test's event loop, and report an overload while that loop is busy. Each pause is therefore three
+ * times as long as the check before it. With a fixed pause, the checks alone would overload the nodes of a slow machine.
+ */
+export async function waitForDiagnosis<T>(check: () => Promise<T>): Promise<T> {
+  const deadline = performance.now() + waitTimeoutMs;
+  for (;;) {
+    const startMs = performance.now();
+    try {
+      return await check();
+    } catch (error) {
+      if (performance.now() > deadline) throw error;
+    }
+    const pauseMs = Math.max(maxPauseMs, 3 * (performance.now() - startMs));
+    await new Promise((resolve) => setTimeout(resolve, pauseMs));
+  }
+}

@@ -18,10 +18,15 @@ import { createSecretTls } from "../../../rpc/tls/sharedSecret.js";
 import type { TlsCredentials } from "../../../rpc/tls/tlsFiles.js";
 import { BackgroundLoad } from "../../support/backgroundLoad.js";
 import { closeLater } from "../../support/cleanup.js";
-import { callPauseMs, eventually, waitTimeoutMs } from "../../support/eventually.js";
+import {
+  callPauseMs,
+  eventually,
+  waitForDiagnosis,
+  waitTimeoutMs,
+} from "../../support/eventually.js";
 import { closeAfterTest, createProcesses, startNodes } from "../../support/fixtures.js";
 import { freePorts } from "../../support/freePorts.js";
-import type { InProcessCluster } from "../../support/inProcessCluster.js";
+import { steadyLeader, type InProcessCluster } from "../../support/inProcessCluster.js";
 import { listenOnLoopback } from "../../support/listen.js";
 import type { Address } from "../../support/processCluster.js";
 import { runInTerminal } from "../../support/terminal.js";
@@ -182,7 +187,7 @@ describe("a cluster with a shared secret", () => {
   });
 
   test("works with the commands, as the user root", async () => {
-    const cluster = await startNodes(3, {}, { secret });
+    const cluster = await startNodes(3, steadyLeader, { secret });
     const file = path.join(cluster.dataDir, "secret.txt");
     await writeFile(file, `${secret}\n`, { mode: 0o600 });
     const run = async (command: Command, ...args: string[]): Promise<string> => {
@@ -195,9 +200,10 @@ describe("a cluster with a shared secret", () => {
     await run(user, "set", "root", "--admin", "--token", path.join(cluster.dataDir, "root.login"));
     // A busy machine causes findings, such as a slow disk, which follow the last column.
     expect((await run(status)).match(/^\d .* secret\b/gm)).toHaveLength(3);
-    const diagnosis = await eventually("a healthy cluster", async () => {
+    const diagnosis = await waitForDiagnosis(async () => {
       const result = await runInTerminal(doctor, ["-f", cluster.nodesFile, "--secret-file", file]);
-      return /healthy/i.test(result.out) && result;
+      expect(result.out).toContain("Healthy.");
+      return result;
     });
     expect(diagnosis.out).not.toMatch(/certificate/i);
     await run(backup, path.join(cluster.dataDir, "backup.db"));

@@ -12,7 +12,7 @@ import { callUnary } from "../../../../rpc/stub.js";
 import { MprpcChannel } from "../../../../rpc/mprpcChannel.js";
 import { startTestCluster, type TestCluster } from "../../../../embed/testing/index.js";
 import { rawClient } from "../../../rpc/support.js";
-import { eventually, waitTimeoutMs } from "../../../support/eventually.js";
+import { eventually, waitForDiagnosis, waitTimeoutMs } from "../../../support/eventually.js";
 
 let cluster: TestCluster;
 let port: number;
@@ -60,12 +60,12 @@ it("serves new and active clients however many silent connections there are", as
 });
 
 it("serves a cluster overview and streams updates", async () => {
-  const overview = await eventually("a leader in the overview", async () => {
+  const overview = await waitForDiagnosis(async () => {
     const found = await json<Overview>("/api/overview");
-    return found.leader !== null && found;
+    expect(found).toMatchObject({ leader: 0, findings: [] });
+    return found;
   });
-  expect(overview.findings).toEqual([]);
-  expect(overview).toMatchObject({ node: 0, leader: 0, verdict: "ok", faultTolerance: 0 });
+  expect(overview).toMatchObject({ node: 0, verdict: "ok", faultTolerance: 0 });
   expect(overview.clusterName).toBe("Zürich staging");
   expect(overview.nodes).toMatchObject([{ id: 0, role: "leader", isSelf: true, reachable: true }]);
 

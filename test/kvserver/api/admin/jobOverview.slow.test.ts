@@ -1,5 +1,5 @@
 import { execFileSync } from "node:child_process";
-import { expect, test, vi } from "vitest";
+import { expect, test } from "vitest";
 import type { Namespace } from "../../../../clerk/index.js";
 import { cron, listSchedules, Queue } from "../../../../clerk/recipes/index.js";
 import {
@@ -14,7 +14,7 @@ import { command as queueCommand } from "../../../../cli/queue.js";
 import type { JobOverview } from "../../../../kvserver/api/admin/storeApiTypes.js";
 import { MiB } from "../../../../lib/bytes.js";
 import { AccessMethods } from "../../../../proto/index.js";
-import { eventually, waitTimeoutMs } from "../../../support/eventually.js";
+import { eventually, waitForDiagnosis, waitTimeoutMs } from "../../../support/eventually.js";
 import { closeAfterTest, startNodes } from "../../../support/fixtures.js";
 import { bytes } from "../../../support/inProcessCluster.js";
 import { outputOf, runInTerminal } from "../../../support/terminal.js";
@@ -229,7 +229,7 @@ test("doctor mentions jobs that need attention, and keeps its verdict", async ()
   cron(clerk, "broken", "* * * * * *", () => Promise.reject(new Error("no\x1bdisk")), quietly);
   cron(clerk, "hung", "* * * * * *", hang, { timeoutMs: 10, ...quietly });
   cron(clerk, "well", "* * * * * *", () => {});
-  await vi.waitFor(async () => {
+  await waitForDiagnosis(async () => {
     const out = await outputOf(runInTerminal(doctor, [], { env }));
     expect(out).toContain("Healthy");
     expect(out.match(/(?<=^note: ).*/gm)).toEqual([
@@ -238,7 +238,7 @@ test("doctor mentions jobs that need attention, and keeps its verdict", async ()
       'The last run of cron job "broken" failed: Error: no\\x1bdisk',
       expect.stringMatching(/"hung" failed: .*time/i),
     ]);
-  }, waitTimeoutMs);
+  });
 });
 
 test.skipIf(chromiumPath === null)(
