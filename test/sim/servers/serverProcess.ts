@@ -160,6 +160,7 @@ export class ServerProcess implements SimProcess {
   async boot(): Promise<void> {
     const { server, context, prng, fs, initialMembers, isFirst, newDiskVotes } = this.#config;
     const { tuning, sockets } = context;
+    sockets?.enter(this);
     const environment = this.#environment();
     // Let other events happen between any two steps of a job.
     getScheduler(environment).maxStepsPerSlice = 1;
@@ -205,10 +206,8 @@ export class ServerProcess implements SimProcess {
       wrapService(new Service(backend), backend),
     );
     this.#handshake = new NodeHandshake({ allowPlaintext: true, me: server.id, raft });
-    if (sockets !== null) await this.#listen(sockets);
+    if (sockets !== null) await this.#listen();
     if (this.#hasExited) return;
-    // Make this the current process again, because another server may have run during the `await`.
-    sockets?.enter(this);
     const peers = Array.from({ length: isFirst ? tuning.nodes : 0 }, (_, to) =>
       to === server.id ? null : this.#peer(to),
     );
@@ -280,8 +279,7 @@ export class ServerProcess implements SimProcess {
     return () => cancel();
   }
 
-  async #listen(sockets: VirtualNode): Promise<void> {
-    sockets.enter(this);
+  async #listen(): Promise<void> {
     const provider = new RpcProvider();
     for (const service of this.#services) provider.notifyService(service);
     provider.notifyService(this.#handshake!);

@@ -1,6 +1,8 @@
 import net from "node:net";
 import { syncBuiltinESMExports } from "node:module";
 import { EventEmitter } from "node:events";
+import { promiseHooks } from "node:v8";
+import { tick } from "../../../lib/tick.js";
 import { scheduler } from "../../../rpc/connection/threadScheduler.js";
 import type { Prng } from "../../support/prng.js";
 import type { VirtualClock } from "../../support/virtualClock.js";
@@ -28,6 +30,19 @@ class VirtualTimer {
   }
 }
 
+/** Each `then` and `await` creates a promise, and this property of it names the process that is waiting. */
+const owner = Symbol("owner");
+type OwnedPromise = Promise<unknown> & { [owner]?: SimProcess | null };
+
+/** The methods that add a task to a queue. Each real process has its own queues, but simulated processes share them. */
+const sharedQueues = [
+  [tick, "work"],
+  [tick, "flush"],
+  [tick, "late"],
+  [scheduler, "defer"],
+  [scheduler, "wait"],
+] as const;
+
 let lookups = 0;
 
 const real = {
@@ -39,8 +54,11 @@ const real = {
 };
 
 /**
- * Replaces Node.js timers and sockets during a run, so that the real RPC layer runs in virtual time. Each timer,
- * immediate, tick and socket is owned by the simulated process that ran most recently when it was created.
+ * Replaces Node.js timers and sockets during a run, so that the real RPC layer runs in virtual time.
+ *
+ * Each socket, timer and other deferred task is owned by the simulated process that was running when it was created,
+ * and a task runs as its owner. Otherwise a client could continue as a server after an `await`, and lose the sockets
+ * that it opens from then on when that server crashes.
  */
 export class VirtualNode extends VirtualTicks {
   readonly #clock: VirtualClock;
@@ -48,6 +66,8 @@ export class VirtualNode extends VirtualTicks {
   /** How long DNS takes to resolve the name of each endpoint, if it is slow. */
   readonly lookupMs = new Map<number, number>();
   readonly #prng: Prng;
+  #stopTrackingOwners: (() => void) | undefined;
+
   constructor(clock: VirtualClock, tcp: SimTcp, prng: Prng) {
     super();
     this.#clock = clock;
@@ -67,6 +87,7 @@ export class VirtualNode extends VirtualTicks {
       },
     });
     super.install();
+    this.#stopTrackingOwners = this.#trackOwners();
     Math.random = this.#prng.float;
     performance.now = () => startedAtMs + this.#clock.now;
     Object.assign(net, {
@@ -84,10 +105,32 @@ export class VirtualNode extends VirtualTicks {
     const { setTimeout, clearTimeout, random, connect, createServer } = real;
     Object.assign(globalThis, { setTimeout, clearTimeout });
     super.uninstall();
+    this.#stopTrackingOwners?.();
     Math.random = random;
     Reflect.deleteProperty(performance, "now");
     Object.assign(net, { connect, createServer });
     syncBuiltinESMExports();
+  }
+
+  /**
+   * Makes promise callbacks and queued tasks run as their owners, until the returned function is called.
+   * `AsyncLocalStorage` can't do this, because `inBackground` leaves its context.
+   */
+  #trackOwners(): () => void {
+    const removeHook = promiseHooks.createHook({
+      init: (promise: OwnedPromise) => (promise[owner] = this.running),
+      before: (promise: OwnedPromise) => (this.running = promise[owner] ?? this.running),
+    });
+    for (const [queue, method] of sharedQueues) {
+      const add = Reflect.get(queue, method).bind(queue);
+      Reflect.set(queue, method, (task: () => void, ...rest: unknown[]) =>
+        add(this.bind(task), ...rest),
+      );
+    }
+    return () => {
+      removeHook();
+      for (const [queue, method] of sharedQueues) Reflect.deleteProperty(queue, method);
+    };
   }
 
   /** Lets the real resolver query a simulated DNS server. */

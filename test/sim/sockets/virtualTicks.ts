@@ -1,17 +1,12 @@
 import type { SimProcess } from "./simTcp.js";
 import { replaceTimers } from "../../../lib/timers.js";
 
-interface Immediate {
-  readonly process: SimProcess | null;
-  readonly task: () => void;
-}
-
 const real = { setImmediate: globalThis.setImmediate, nextTick: process.nextTick };
 
 /** Replaces `setImmediate` and `process.nextTick` during a run, so that their tasks run before virtual time advances. */
 export class VirtualTicks {
   protected running: SimProcess | null = null;
-  #immediates: Immediate[] = [];
+  #immediates: (() => void)[] = [];
   /** Whether `process.nextTick` was called since the last `settle`. */
   #hasTicked = false;
 
@@ -20,14 +15,28 @@ export class VirtualTicks {
     this.running = process;
   }
 
+  /** Makes `task` run as the current process, even if another process runs before it. */
+  protected bind(task: () => void): () => void {
+    const owner = this.running;
+    return () => {
+      this.running = owner;
+      task();
+    };
+  }
+
   install(): void {
     Object.assign(globalThis, {
-      setImmediate: (task: () => void) =>
-        void this.#immediates.push({ process: this.running, task }),
+      setImmediate: (task: () => void) => void this.#immediates.push(this.bind(task)),
     });
     process.nextTick = this.#nextTick;
     // A subclass may have replaced the global `setTimeout` too.
-    replaceTimers({ setTimeout, clearTimeout, setImmediate, nextTick: this.#nextTick });
+    replaceTimers({
+      setTimeout,
+      clearTimeout,
+      setImmediate,
+      nextTick: this.#nextTick,
+      queueMicrotask: (task) => queueMicrotask(this.bind(task)),
+    });
   }
 
   uninstall(): void {
@@ -50,20 +59,12 @@ export class VirtualTicks {
     const due = this.#immediates;
     if (due.length === 0) return false;
     this.#immediates = [];
-    for (const { process, task } of due) {
-      this.running = process;
-      task();
-    }
+    for (const task of due) task();
     return true;
   }
 
   readonly #nextTick = (task: (...args: unknown[]) => void, ...args: unknown[]): void => {
     this.#hasTicked = true;
-    const owner = this.running;
-    real.nextTick(() => {
-      // Another process may have run since, in the same event.
-      this.running = owner;
-      task(...args);
-    });
+    real.nextTick(this.bind(() => task(...args)));
   };
 }
