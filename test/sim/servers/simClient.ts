@@ -182,7 +182,8 @@ export class SimClient {
     const { requestOverheadBytes } = clerkLimits;
     return {
       rpc: { maxRequestBytes: rpcDefaults.maxRequestBytes + requestOverheadBytes },
-      connect: ({ host }, rpc) => this.#recorded(host, new MprpcChannel({ ...rpc, host, port })),
+      connect: ({ host }, rpc, credentials) =>
+        this.#recorded(host, new MprpcChannel({ ...rpc, credentials, host, port })),
     };
   }
 
