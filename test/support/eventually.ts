@@ -27,18 +27,19 @@ export async function eventually<T>(
  * Retries `check`, which asserts on the diagnosis of in-process nodes, until it passes. On timeout, throws its last error.
  *
  * Such nodes share the test's event loop, and report an overload while that loop is busy. Each pause is therefore three
- * times as long as the check before it. With a fixed pause, the checks alone would overload the nodes of a slow machine.
+ * times as long as the loop was busy during the check. With a fixed pause, the checks alone would overload the nodes of a
+ * slow machine.
  */
 export async function waitForDiagnosis<T>(check: () => Promise<T>): Promise<T> {
   const deadline = performance.now() + waitTimeoutMs;
   for (;;) {
-    const startMs = performance.now();
+    const before = performance.eventLoopUtilization();
     try {
       return await check();
     } catch (error) {
       if (performance.now() > deadline) throw error;
     }
-    const pauseMs = Math.max(maxPauseMs, 3 * (performance.now() - startMs));
+    const pauseMs = Math.max(maxPauseMs, 3 * performance.eventLoopUtilization(before).active);
     await new Promise((resolve) => setTimeout(resolve, pauseMs));
   }
 }
