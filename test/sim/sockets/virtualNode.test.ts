@@ -32,6 +32,7 @@ test.each(Object.entries(waysToDefer))(
     const [clock, prng] = [new VirtualClock(), new Prng(1)];
     const links = { minMbits: 8, maxMbits: 8, latencyMs: 1, maxSocketBytes: 1e9 };
     const tcp = new SimTcp(clock, new SimNetwork(clock, prng, 3, reliableNetwork), prng, 3, links);
+    tcp.listen({ endpoint: 2, run: (task) => task() }, () => {});
     const node = new VirtualNode(clock, tcp, prng);
     const enter = (endpoint: number): void =>
       node.enter({
