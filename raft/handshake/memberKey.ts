@@ -1,11 +1,16 @@
 import {
   createPrivateKey,
   createPublicKey,
-  generateKeyPairSync,
+  randomBytes,
   sign,
   verify,
   type KeyObject,
 } from "node:crypto";
+
+/** An Ed25519 private key is this many random bytes (RFC 8032, section 5.1.5). */
+const privateKeyBytes = 32;
+/** The fixed bytes that precede an Ed25519 private key in its PKCS #8 encoding (RFC 8410, section 7). */
+const pkcs8Prefix = Buffer.from("302e020100300506032b657004220420", "hex");
 
 /** The Ed25519 key pair that identifies a member. It is generated with the data directory and never leaves it. */
 export class MemberKey {
@@ -13,19 +18,20 @@ export class MemberKey {
   readonly publicKey: string;
   readonly #privateKey: KeyObject;
 
-  private constructor(privateKey: KeyObject) {
-    this.#privateKey = privateKey;
-    this.publicKey = createPublicKey(privateKey).export({ format: "jwk" }).x!;
+  private constructor(pkcs8: Buffer) {
+    this.#privateKey = createPrivateKey({ key: pkcs8, format: "der", type: "pkcs8" });
+    this.publicKey = createPublicKey(this.#privateKey).export({ format: "jwk" }).x!;
   }
 
   static generate(): MemberKey {
-    return new MemberKey(generateKeyPairSync("ed25519").privateKey);
+    // A key from `generateKeyPairSync` can deadlock Node 20. Exporting it as a JWK holds the key's mutex. If a garbage
+    // collection runs meanwhile, it frees the job that generated the key, and that waits for the same mutex.
+    return new MemberKey(Buffer.concat([pkcs8Prefix, randomBytes(privateKeyBytes)]));
   }
 
   /** @param text the result of `export`. */
   static import(text: string): MemberKey {
-    const key = Buffer.from(text, "base64");
-    return new MemberKey(createPrivateKey({ key, format: "der", type: "pkcs8" }));
+    return new MemberKey(Buffer.from(text, "base64"));
   }
 
   /** Returns the private key as PKCS #8 in base64. */
