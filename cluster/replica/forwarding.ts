@@ -65,8 +65,8 @@ export class ForwardingService extends Forwarding {
       const { reply } = await callUnary(channel, ForwardingMethods.Call, call, controller);
       return method.response.decode(reply);
     } catch (error) {
-      // The leader has rejected this node as a non-member. The client is not at fault, so send it to another node.
-      if (error instanceof RpcError && error.reason === "notMember") throw notLeaderError;
+      // The client is not at fault, so send it to another node.
+      if (isNodeRejected(error, controller)) throw notLeaderError;
       throw controller.isCanceled()
         ? RequestError.of("leaderChanged", "the leader has changed")
         : error;
@@ -168,6 +168,17 @@ export class ForwardingService extends Forwarding {
       }),
     );
   }
+}
+
+/**
+ * Whether a forwarded call failed because the two nodes don't accept each other, for example after one was removed. The
+ * leader has then not executed the call.
+ */
+function isNodeRejected(error: unknown, { notSent }: MprpcController): boolean {
+  if (!(error instanceof RpcError)) return false;
+  // If the call was never sent, the leader has not seen the client's credential.
+  const hasHandshakeFailed = notSent && error.status === RpcStatus.UNAUTHENTICATED;
+  return hasHandshakeFailed || error.reason === "notMember";
 }
 
 /** Returns the caller's member ID. @throws RpcError PERMISSION_DENIED if it is not a member. */
