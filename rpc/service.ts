@@ -122,8 +122,8 @@ export interface RpcService {
   /** Tells the provider which calls to route to this service. */
   readonly descriptor: ServiceDescriptor;
   /**
-   * Marks an authentication service (see `ChannelCredentials`). Its calls are exempt from `maxConnections` and
-   * `maxTotalCallsInFlight`, so its handlers must be fast.
+   * Marks an authentication service (see `ChannelCredentials`). Its calls are still served once the provider has reached
+   * `maxConnections`, and may exceed `maxTotalCallsInFlight` by up to `maxConnections` calls. Its handlers must be fast.
    */
   readonly authenticates?: boolean;
   /**

@@ -189,8 +189,9 @@ export class AccessControl implements AccessPolicy {
     if (!raft.isRunning && state.lastApplied === 0) return true;
     this.#checkAdmission();
     if (this.#caughtUpAt === null || state.lastApplied < this.#caughtUpAt) return true;
-    // The access control entry may have been uncommitted and later truncated. The log may then never reach that index
-    // again, because all requests are being rejected. So stop waiting once the whole log is applied.
+    // The node rejects clients until it has applied the entry at `usersLoggedAt`. If that entry was uncommitted, a new
+    // leader may have truncated it. The log might then never grow to that index again, because rejected clients add no
+    // entries. So the users also count as loaded once the whole log is applied.
     return state.lastApplied < usersLoggedAt && state.lastApplied < raft.status().lastLogIndex;
   }
 }

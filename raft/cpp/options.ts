@@ -23,7 +23,7 @@ export const cppPeerTable = {
     1_000,
     0,
     600_000,
-    "Added to cppStartMs once for the C++ node and once for each node after it in the config file.",
+    "Extends cppStartMs, because C++ nodes with lower IDs take longer to start. In a cluster of n nodes, requests to the C++ node with ID i are withheld for cppStartMs + (n - i) × cppStartMsPerNode.",
   ),
 };
 

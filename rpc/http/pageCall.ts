@@ -49,7 +49,7 @@ const method: MethodDescriptor = {
 };
 const service: RpcService = {
   descriptor: { name: "HTTP", fullName: "HTTP", methods: [method] },
-  // This exempts pages from the limit on calls, so that health checks still work when clients have reached it.
+  // This gives pages a reserve above the limit on calls, so that health checks still work when clients have reached it.
   authenticates: true,
   callMethod() {},
 };
