@@ -38,6 +38,8 @@ const options = orUsage(help, () => {
 });
 const [minutes, requestsPerSecond] = [Number(options.minutes), Number(options.rate)];
 const sampleCount = 60;
+/** A snapshot needs extra files and disk threads for only a few seconds, so one reading per sample would often miss them. */
+const readingsPerSample = 60;
 const mebibyte = 2 ** 20;
 const workDir = "build/endurance";
 
@@ -77,6 +79,8 @@ async function takeTailLatency({ child }: Application): Promise<number> {
 interface Gauge {
   readonly name: string;
   readonly read: (application: Application) => number | Promise<number>;
+  /** Whether a sample is the highest of many readings. Otherwise, the gauge is read once, at the sample's end. */
+  readonly tracksPeak?: boolean;
   /** Reduces the samples of a period to one figure. */
   readonly summarize: (samples: number[]) => number;
   /** The factor by which the last third may exceed the middle third. */
@@ -84,7 +88,11 @@ interface Gauge {
 }
 
 /** Snapshots and log compaction make sawtooth patterns, so these sizes are compared by their peaks. */
-const size = { summarize: (samples: number[]) => Math.max(...samples), tolerance: 1.15 };
+const size = {
+  tracksPeak: true,
+  summarize: (samples: number[]) => Math.max(...samples),
+  tolerance: 1.15,
+};
 const gauges: Gauge[] = [
   {
     name: "Resident memory, MiB",
@@ -107,12 +115,16 @@ const gauges: Gauge[] = [
 
 const applications = await startApplications();
 const series = gauges.map((gauge) => ({ ...gauge, lines: applications.map((): number[] => []) }));
-for (let sample = 1; sample <= sampleCount; sample++) {
-  await sleep((60_000 * minutes) / sampleCount);
-  for (const { read, lines } of series)
-    for (const [i, application] of applications.entries()) lines[i]!.push(await read(application));
+for (let sample = 0; sample < sampleCount; sample++) {
+  for (let reading = 1; reading <= readingsPerSample; reading++) {
+    await sleep((60_000 * minutes) / sampleCount / readingsPerSample);
+    const due = series.filter(({ tracksPeak }) => tracksPeak || reading === readingsPerSample);
+    for (const { read, lines } of due)
+      for (const [i, line] of lines.entries())
+        line[sample] = Math.max(line[sample] ?? 0, await read(applications[i]!));
+  }
   console.error(
-    `${sample}/${sampleCount}`,
+    `${sample + 1}/${sampleCount}`,
     ...series.map(({ lines }) => lines.map((line) => formatFigure(line.at(-1)!)).join("/")),
   );
 }
