@@ -1,5 +1,6 @@
 import { formatAddress, parseAddress } from "../lib/address.js";
 import { inBackground } from "../lib/background.js";
+import { KiB } from "../lib/bytes.js";
 import type { Timer } from "../lib/environment.js";
 import { ClusterMethods } from "../proto/index.js";
 import { RpcStatus } from "../rpc/status.js";
@@ -12,6 +13,8 @@ export const memberRefreshMs = 5_000;
 /** Minimum interval between the polls of an address after failures or hints. */
 export const minMemberRefreshMs = 1_000;
 const roundTripRefreshMs = 60_000;
+/** If the requests that the Clerk abandons at a node exceed this size, it closes their connection. */
+const maxAbandonedBytes = 256 * KiB;
 
 export interface ViewConfig extends Omit<EndpointConfig, "onSilence"> {
   readonly configured: readonly ClerkNode[];
@@ -208,11 +211,22 @@ export class ClusterView {
       this.#onNewRoute();
     }
     for (const it of this.#endpoints)
-      if (it.isSilent && this.#isStuck(it) && isWorse(it)) it.abandon("no response");
+      if (it.isSilent && this.#isStuck(it) && isWorse(it)) this.#abandon(it);
     // Calls move on to the leader only once it has responded too, because it may be unreachable from here.
     const next = leader === undefined ? undefined : this.find(leader);
     if (next !== undefined && this.#at(next).occupant !== this.#at(this.current).occupant)
       this.#pollIfDue(next, minMemberRefreshMs);
+  }
+
+  /**
+   * Makes the calls at `stuck` move on. Canceling them does not stop a large upload, because the cancellation is queued
+   * behind it. The node would still forward that write, and the leader would replicate both it and its retry. Closing
+   * the connection stops the upload. With TLS, the kernel still sends the part that it has already buffered.
+   */
+  #abandon(stuck: Endpoint): void {
+    const isLarge = stuck.bytesInFlight > maxAbandonedBytes;
+    stuck.abandon("no response");
+    if (isLarge) this.cluster.disconnect(stuck, "no response");
   }
 
   // --- Polling

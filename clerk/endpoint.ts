@@ -71,6 +71,11 @@ export class Endpoint {
     return this.#silentAt === this.replies && this.#calls.size > 0;
   }
 
+  /** The size of the requests in flight. */
+  get bytesInFlight(): number {
+    return this.#bytesInFlight;
+  }
+
   /** For error messages. */
   get name(): string {
     return this.stub.describe?.() ?? this.address;

@@ -13,7 +13,10 @@ export interface NewConnection extends UnaryChannel {
 export interface ManagedConnection extends NewConnection {
   /** Returns true once the connection has been closed, by either side. */
   isClosed(): boolean;
-  /** Closes the connection immediately. Its calls fail with UNAVAILABLE and the message `reason`. */
+  /**
+   * Closes the connection immediately, with an RST if it is plain TCP. Its calls fail with UNAVAILABLE and the message
+   * `reason`.
+   */
   close(reason: string): void;
   /** Closes the connection once its calls have completed. Later calls use a new connection. */
   drain(): void;

@@ -443,7 +443,7 @@ export class MprpcChannel implements RpcChannel {
         address: this.#address,
         identity,
         isClosed: () => connection.lost !== null,
-        close: (reason) => connection.destroy(new RpcError(RpcStatus.UNAVAILABLE, reason)),
+        close: (reason) => connection.reset(new RpcError(RpcStatus.UNAVAILABLE, reason)),
         drain: () => connection.drain(),
       });
       failure = connection.lost;

@@ -252,6 +252,12 @@ export class ClientConnection
     this.#lose(error);
   }
 
+  /** Like `destroy`. Over plain TCP, it also discards the output that the kernel has yet to send. */
+  reset(error: RpcError): void {
+    this.#connection.reset(error);
+    this.#lose(error);
+  }
+
   get canPing(): boolean {
     return this.protocolVersion === 2 && this.#lost === null;
   }

@@ -215,9 +215,12 @@ export class Connection {
   reset(error: Error | null = null): void {
     if (this.#closed || this.socket.destroyed) return;
     this.#error ??= error;
+    const { socket } = this;
+    // A Unix socket has no remote address.
+    const isPlainTcp = !(socket instanceof TLSSocket) && socket.remoteAddress !== undefined;
     // Resetting after a FIN fails, and Node would then never close the socket.
-    if (this.socket.writableEnded || this.socket instanceof TLSSocket) this.socket.destroy();
-    else this.socket.resetAndDestroy();
+    if (isPlainTcp && !socket.writableEnded) socket.resetAndDestroy();
+    else socket.destroy();
   }
 
   /** Closes immediately; `error` is passed to `onClosed`. */

@@ -1,5 +1,8 @@
 /** Tests per-connection authentication and the limit exemptions for privileged clients. */
-import { describe, expect, test } from "vitest";
+import { once } from "node:events";
+import { connect, createServer, type AddressInfo, type Socket } from "node:net";
+import { join } from "node:path";
+import { describe, expect, onTestFinished, test } from "vitest";
 import {
   MprpcController,
   RpcError,
@@ -30,6 +33,7 @@ import {
 } from "./support.js";
 import { frame } from "./wireFrames.js";
 import { rejectionOf } from "../support/rejection.js";
+import { tempDir } from "../support/tempDir.js";
 
 class Name implements Principal {
   readonly privileged: boolean;
@@ -303,4 +307,32 @@ test("clients need not authenticate once the count drops below the limit", async
   first.socket.destroy();
   await until(() => provider.connections === 0, "the connection is closed");
   expect(await callerOf(stub(null))).toBe("anonymous");
+});
+
+test.each([
+  { transport: "TCP", path: undefined, expected: "ECONNRESET" },
+  { transport: "a Unix socket", path: "socket", expected: "FIN" },
+])("credentials can close a connection over $transport", async ({ path, expected }) => {
+  const address = path ? { path: join(tempDir(), path) } : { host: "127.0.0.1", port: 0 };
+  const server = createServer().listen(address);
+  onTestFinished(() => void server.close());
+  await once(server, "listening");
+  const accepted = once(server, "connection").then(([socket]) => socket as Socket);
+  const ending = accepted
+    .then((socket) => once(socket.resume(), "end"))
+    .then(
+      () => "FIN",
+      (error: NodeJS.ErrnoException) => error.code,
+    );
+  const credentials: ChannelCredentials = {
+    async authenticate(connection) {
+      await accepted;
+      connection.close("no longer trusted");
+    },
+  };
+  const { port = 1 } = server.address() as Partial<AddressInfo>;
+  const createSocket = (): Socket => connect({ ...address, port });
+  const call = callUnary(openChannel(port, { credentials, createSocket }), showPass, {});
+  await expect(call).rejects.toThrow("no longer trusted");
+  expect(await ending).toBe(expected);
 });

@@ -63,6 +63,27 @@ describe.each(seeds)("seed %s", (seed) => {
     );
   });
 
+  test("a large value whose upload is moved to a new leader is replicated only once", async () => {
+    await runScenario(
+      seed,
+      { clients: 1, links: createLinks(10, 0.2), maxMs },
+      async (cluster, [client]) => {
+        const leader = await settledLeader(cluster);
+        const successor = cluster.nodes.find((server) => server !== leader)!;
+        await client!.put("a", "A");
+        const value = "0123;".repeat(400_000);
+        const put = client!.put("large", value);
+        await cluster.sleep(200);
+        leader.transfer(successor.id);
+        await put;
+        // A second copy would need several seconds to get into the log.
+        await cluster.sleep(10_000);
+        expect(cluster.leader).toBe(successor);
+        expect(Math.round(successor.logBytes / value.length)).toBe(1);
+      },
+    );
+  });
+
   test("a follower that needs a snapshot catches up over a slow link under load", async () => {
     await runScenario(
       seed,

@@ -7,6 +7,8 @@ import { getSampleSize } from "../../support/thorough.js";
 const seeds = Array.from({ length: getSampleSize(25) }, (_, at) => at + 1);
 // Clerks that log in to a cluster without an ID.
 seeds.push(26);
+// Large writes on slow links, while the leader keeps changing.
+seeds.push(4992);
 
 describe("full servers under faults stay linearizable, preserve Raft's invariants, and recover", () => {
   test.each(seeds)("seed %i", async (seed) => {
