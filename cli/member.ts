@@ -43,6 +43,8 @@ const flags = {
 
 /** Polling interval while waiting for a membership change to complete. */
 const pollMs = 100;
+/** A change may bring a new leader. It reports each follower as unreachable until that follower's first reply. */
+const maxFirstReplyMs = 2_000;
 const clearLine = "\r\x1b[K";
 
 const maxQueryMs = 5_000;
@@ -225,7 +227,7 @@ async function change(
     return exitCodes.failed;
   }
   const addedId = await make();
-  const after = await waitForChange(context, addedId, id);
+  const after = await waitForChange(context, now.list, addedId, id);
   if (terminal.stderrIsTty) terminal.writeErr(clearLine);
   const print = (lines: string): Promise<void> => terminal.writeOut(escapeControls(lines, "\n"));
   const certs = getCertsDirectory(values, terminal.env);
@@ -267,15 +269,19 @@ async function change(
 
 /**
  * Waits until the membership change is complete, or can't proceed before the added node is started.
+ * It then gives the members that were reachable `before` a moment to respond to a new leader.
  * @throws Error if the cluster has no leader for longer than the timeout.
  */
 async function waitForChange(
   { clerk, values, terminal }: MemberContext,
+  before: MemberList,
   addedId: number | null,
   removedId: number | undefined,
 ): Promise<MemberList> {
   const { timeoutMs = clerkDefaults.timeoutMs } = parseTimeout(values);
+  const wereReachable = new Set(before.members.filter((it) => it.reachable).map(({ id }) => id));
   let leaderSeenAt = performance.now();
+  let completedAt: number | undefined;
   for (;;) {
     // Ignore errors: they usually mean that a leader election is in progress.
     const now = await clerk.members.list().catch(() => null);
@@ -289,7 +295,11 @@ async function waitForChange(
       addedId === null
         ? now?.members.some(({ id }) => id === removedId)
         : added?.becomesVoter === true && added.reachable !== false;
-    if (now?.leader !== undefined && now.oldVoters.length === 0 && !isPending) return now;
+    if (now?.leader !== undefined && now.oldVoters.length === 0 && !isPending) {
+      completedAt ??= performance.now();
+      const awaitsReply = now.members.some((it) => wereReachable.has(it.id) && !it.reachable);
+      if (!awaitsReply || performance.now() - completedAt > maxFirstReplyMs) return now;
+    }
     if (terminal.stderrIsTty && added !== undefined)
       terminal.writeErr(`${clearLine}node ${added.id} is ${added.behind ?? "some"} entries behind`);
     await sleep(pollMs);
