@@ -1,10 +1,11 @@
 /** Calls that are sent again, and the call option `parent`. */
+import { execFile } from "node:child_process";
+import { promisify } from "node:util";
 import { describe, expect, test } from "vitest";
 import { interceptChannel, MprpcController, RpcError, RpcStatus } from "../../rpc/index.js";
 import { echo, join, keys, retryOnce, startUpload } from "./requestSupport.js";
 import { collect, get, startFeed, texts, watch } from "./streamSupport.js";
-import { collectGarbage } from "../support/memory.js";
-import { bytes, openChannel, settled, text, until } from "./support.js";
+import { bytes, openChannel, text, until } from "./support.js";
 import { replyFrame, scriptedServer } from "./wireFrames.js";
 
 const unavailable = new RpcError(RpcStatus.UNAVAILABLE, "not now");
@@ -121,23 +122,30 @@ describe("parent", () => {
   });
 
   test("does not leak completed calls when combined with a long-lived signal", async () => {
-    const { signal } = new AbortController();
-    const heapAfterCalls = async (): Promise<number> => {
-      for (let call = 0; call < 10_000; call++) {
-        new MprpcController({ parent: new MprpcController(), signal }).reset();
-        // WeakRef targets are kept alive until the end of the tick.
-        if (call % 500 === 0) await new Promise((resolve) => setImmediate(resolve));
+    // Test files share their process, so its heap also changes with what earlier files have left behind.
+    const program = `
+      import { setImmediate } from "node:timers/promises";
+      import { MprpcController } from "./dist/rpc/mprpcController.js";
+      const { signal } = new AbortController();
+      async function heapAfterCalls() {
+        for (let call = 0; call < 10_000; call++) {
+          new MprpcController({ parent: new MprpcController(), signal }).reset();
+          // WeakRef targets are kept alive until the end of the tick.
+          if (call % 500 === 0) await setImmediate();
+        }
+        // Finalizers for the first collection run in a later tick.
+        for (let round = 0; round < 4; round++) {
+          gc();
+          for (let tick = 0; tick < 50; tick++) await setImmediate();
+        }
+        return process.memoryUsage().heapUsed;
       }
-      // Finalizers for the first collection run in a later tick.
-      for (let round = 0; round < 4; round++) {
-        collectGarbage();
-        await settled();
-      }
-      return process.memoryUsage().heapUsed;
-    };
-    const before = await heapAfterCalls();
-    await heapAfterCalls();
-    expect((await heapAfterCalls()) - before).toBeLessThan(600_000);
+      const before = await heapAfterCalls();
+      await heapAfterCalls();
+      process.stdout.write(String((await heapAfterCalls()) - before));`;
+    const flags = ["--expose-gc", "--input-type=module"];
+    const { stdout } = await promisify(execFile)(process.execPath, [...flags, "-e", program]);
+    expect(Number.parseInt(stdout)).toBeLessThan(600_000);
   });
 
   test("cancels calls that also have their own signal", async () => {
