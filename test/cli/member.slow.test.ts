@@ -233,20 +233,20 @@ describe("a removal", () => {
   });
 });
 
-describe("the summary after a change", () => {
-  /** The leader reports node 2 as unreachable in this many member lists after the change, as a new leader may. */
-  async function removeNode3(silentLists: number): Promise<string> {
-    const cluster = new FakeCluster({ 0: 29016, 1: 29017, 2: 29018, 3: 29019 }, 0);
-    cluster.details = {
-      get 2() {
-        return cluster.changes.length > 0 && silentLists-- > 0 ? { reachable: false } : {};
-      },
-    };
-    // The command waits in real time.
-    const passing = setInterval(() => void cluster.clock.advance(1), 1);
-    return outputOf(start(cluster, ["remove", "3", "--yes"]).finally(() => clearInterval(passing)));
-  }
+/** The leader reports node 2 as unreachable in this many member lists after the change, as a new leader may. */
+async function removeNode3(silentLists: number): Promise<string> {
+  const cluster = new FakeCluster({ 0: 29016, 1: 29017, 2: 29018, 3: 29019 }, 0);
+  cluster.details = {
+    get 2() {
+      return cluster.changes.length > 0 && silentLists-- > 0 ? { reachable: false } : {};
+    },
+  };
+  // The command waits in real time.
+  const passing = setInterval(() => void cluster.clock.advance(1), 1);
+  return outputOf(start(cluster, ["remove", "3", "--yes"]).finally(() => clearInterval(passing)));
+}
 
+describe("the summary after a change", () => {
   it("waits for a new leader to hear from its followers", async () => {
     expect(await removeNode3(2)).toContain("3 of 3 voters are reachable");
   });
