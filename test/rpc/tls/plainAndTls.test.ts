@@ -91,15 +91,15 @@ describe.runIf(hasOpenssl)("when many clients start a handshake concurrently", (
   test("only a few handshakes are started per tick", async () => {
     const { clients, handshakes } = await manyClients(200);
     for (const client of clients) client.send(clientHelloBegin);
-    const perTick: number[] = [];
+    let maxPerTick = 0;
     await until(() => handshakes.begun > 0, "the first handshake");
     for (let before = 0; before < clients.length;) {
-      perTick.push(handshakes.begun - before);
+      maxPerTick = Math.max(maxPerTick, handshakes.begun - before);
       before = handshakes.begun;
       await new Promise((resolve) => setImmediate(resolve));
     }
     // The event loop may start another tick between two samples.
-    expect(Math.max(...perTick)).toBeLessThanOrEqual(8);
+    expect(maxPerTick).toBeLessThanOrEqual(8);
   });
 
   test("the newest handshake is started first, because older clients are about to time out", async () => {
