@@ -1,35 +1,52 @@
+/**
+ * Each test process allocates ports from its own block, which it reserves by listening on the block's first port.
+ *
+ * By default, a node also opens its port plus 1,000 for the admin server, and plus 2,000 for the etcd API. The blocks
+ * therefore lie in ranges of 1,000 ports, and the 2,000 ports after each range are left for those servers. All of these
+ * ports are below 32,768: higher ones are ephemeral, and C++ nodes can't use them.
+ */
 import { randomInt } from "node:crypto";
-import type { Server } from "node:net";
 import { listenOn, portsEnd } from "../../lib/freePorts.js";
 
-/**
- * Test ports are allocated in blocks; listening on a block's first port reserves the block. Ports from 32,768 up are
- * avoided: they are ephemeral, and C++ nodes can't use them.
- */
-const blockPorts = 256;
-const blockCount = Math.floor((32_768 - portsEnd) / blockPorts);
+const defaultOffsets = [0, 1_000, 2_000];
+const rangePorts = 1_000;
+const blockPorts = 125;
+/** The gap before the first range is for the admin ports of the nodes that choose their own port. */
+const rangeStarts = [1_000, 4_000, 7_000].map((offset) => portsEnd + offset);
 
-let block: Server | null = null;
-let firstPort = 0;
+let block: Promise<number> | undefined;
 let used = 0;
 
 /**
- * Returns distinct unused ports. They stay reserved against tests in other processes, no matter when this test binds
- * them.
+ * Returns distinct unused ports. They and their default admin and etcd ports stay reserved against tests in other
+ * processes, no matter when this test binds them.
  */
 export async function freePorts(count: number): Promise<number[]> {
-  while (block === null) {
-    firstPort = portsEnd + blockPorts * randomInt(blockCount);
-    block = await listenOn(firstPort);
-    block?.unref();
-  }
+  const firstPort = await (block ??= reserveBlock());
   const found: number[] = [];
   while (found.length < count) {
     const port = firstPort + 1 + (used++ % (blockPorts - 1));
-    const server = await listenOn(port);
-    if (server === null) continue;
-    await new Promise((done) => server.close(done));
-    found.push(port);
+    const areFree = await Promise.all(defaultOffsets.map((offset) => isFree(port + offset)));
+    if (areFree.every(Boolean)) found.push(port);
   }
   return found;
+}
+
+/** Returns the first port of a block that stays reserved until the process exits. */
+async function reserveBlock(): Promise<number> {
+  for (;;) {
+    const rangeStart = rangeStarts[randomInt(rangeStarts.length)]!;
+    const firstPort = rangeStart + blockPorts * randomInt(rangePorts / blockPorts);
+    const server = await listenOn(firstPort);
+    if (server === null) continue;
+    server.unref();
+    return firstPort;
+  }
+}
+
+async function isFree(port: number): Promise<boolean> {
+  const server = await listenOn(port);
+  if (server === null) return false;
+  await new Promise((done) => server.close(done));
+  return true;
 }

@@ -8,7 +8,6 @@ import type { Clerk, ClerkSettings } from "../../clerk/index.js";
 import { formatConfigFile, MprpcConfig } from "../../config/mprpcConfig.js";
 import type { KvNode, KvNodeConfig } from "../../kvserver/kvNode.js";
 import { readSettings } from "../../kvserver/settings.js";
-import { freePorts as unreservedPorts } from "../../lib/freePorts.js";
 import { silentLogger, type Logger } from "../../lib/logger.js";
 import { MaintenanceMethods, type mprpc } from "../../proto/index.js";
 import {
@@ -105,8 +104,7 @@ export class InProcessCluster extends TestCluster {
   ): Promise<InProcessCluster> {
     const { tls, etcd } = options;
     const dataDir = options.dataDir ?? (await mkdtemp(path.join(tmpdir(), "mprpc-in-process-")));
-    // The default etcd port is 2000 above the node's, which could be in another test's reserved block.
-    const ports = options.ports ?? (await (etcd ? unreservedPorts : freePorts)(size));
+    const ports = options.ports ?? (await freePorts(size));
     const all = { ...defaultSettings, ...(etcd && { etcdPort: -1 }), ...settings };
     const lines = Object.entries(all).map(([key, value]) => `${key}=${value}\n`);
     const file =
@@ -120,11 +118,7 @@ export class InProcessCluster extends TestCluster {
     );
     await writeFile(cluster.nodesFile, file);
     if (certificateAuthority) await cluster.#issueCertificates(certificateAuthority);
-    return cluster.bootstrap().catch((error: unknown) => {
-      // Another process may be using one of the etcd ports.
-      if (etcd && error instanceof RpcError) return InProcessCluster.start(size, settings, options);
-      throw error;
-    });
+    return cluster.bootstrap();
   }
 
   get etcdAddresses(): string[] {
