@@ -6,6 +6,9 @@ import { execute, Subprocess } from "../../support/subprocess.js";
 import { shareTempDir } from "../../support/tempDir.js";
 import { copyApplications, offlineEnv } from "../applications/support.js";
 
+/** With an empty npm cache, installing Nuxt beside the other tests can take more than the default of five minutes. */
+const installTimeoutMs = 900_000;
+
 /**
  * Returns the directory of a project with the tarball and the sample applications, for all tests of a file.
  * @param packages further arguments of `npm install`.
@@ -31,7 +34,7 @@ export function shareProject(...packages: string[]): string {
     ];
     await execute("npm", ["install", ...flags, path.join(dir, stdout.trim()), ...packages]);
     await copyApplications(dir);
-  });
+  }, installTimeoutMs);
   return dir;
 }
 
