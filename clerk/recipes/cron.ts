@@ -147,7 +147,7 @@ export function cron(
   }
 
   async function execute(scheduledAt: Date, leader: Leader, term: Term): Promise<Ending> {
-    let hasTimedOut = false;
+    let isOverdue = false;
     const callJob = (ownSignal: AbortSignal): unknown => {
       // If the reply to the claim was late, another process may have started a newer tick.
       term.leadership.signal.throwIfAborted();
@@ -160,9 +160,9 @@ export function cron(
         ...leader,
         scheduledAt,
         get key() {
-          // During an outage, the resignation may be lost, so that the leader's key still exists after a timeout.
-          // Return a key that doesn't exist, so that `holding` fails anyway.
-          return hasTimedOut ? Buffer.concat([leader.key, Buffer.from("/timed-out")]) : leader.key;
+          // During an outage, the resignation may be lost, so that the leader's key still exists after a timeout or
+          // a stop. Return a key that doesn't exist, so that `holding` fails anyway.
+          return isOverdue ? Buffer.concat([leader.key, Buffer.from("/overdue")]) : leader.key;
         },
         get signal() {
           // Reading the leader's signal checks the deadline of its lease.
@@ -176,7 +176,7 @@ export function cron(
     void run.finished.then(() => unfinishedRuns.delete(run.finished));
     term.overdue.addEventListener("abort", () => run.abandon());
     const outcome = await run.outcome;
-    hasTimedOut = outcome.status === "timedOut";
+    isOverdue = outcome.status === "timedOut" || outcome.status === "abandoned";
     if (outcome.status === "returned") return { status: "succeeded" };
     const error: unknown = "error" in outcome ? outcome.error : term.overdue.reason;
     const wasAborted = resultsFromAbort(error, leader.signal);

@@ -29,7 +29,8 @@ export class Claim {
   record: JobRecord;
   /** Whether an earlier run was lost, and the stored record does not count it yet. */
   hasUncountedLoss: boolean;
-  hasTimedOut = false;
+  /** Whether the worker has stopped waiting for the run, at its timeout or at a stop. */
+  isOverdue = false;
   readonly #store: QueueStore;
   readonly #keys: ReturnType<typeof getKeys>;
   readonly #revision: number;

@@ -69,9 +69,9 @@ export interface Job<Message> {
   readonly signal: AbortSignal;
   /**
    * Commits a transaction together with the job's acknowledgment, so its operations take effect exactly once. `ok` is
-   * false if one of its checks fails, if the run has timed out, or if the job has passed to another worker. If the
-   * handler then returns without a successful commit, the attempt has failed. The transaction's `otherwise` branch must
-   * not write.
+   * false if one of its checks fails, if the run has timed out, if `stop` has given up waiting for it, or if the job has
+   * passed to another worker. If the handler then returns without a successful commit, the attempt has failed. The
+   * transaction's `otherwise` branch must not write.
    *
    * ```ts
    * await job.commit(clerk.transaction().add("sent", 1));
@@ -278,9 +278,10 @@ export class Worker<Message> {
       case "returned":
         return commits.length === 0 ? claim.acknowledge() : undefined;
       case "abandoned":
+        claim.isOverdue = true;
         return claim.release();
       case "timedOut":
-        claim.hasTimedOut = true;
+        claim.isOverdue = true;
         this.#hungRuns.add(run);
         void run.finished.then(() => this.#hungRuns.delete(run)).then(this.#wakeup.notify);
         this.#report(claim, outcome.error);
@@ -356,9 +357,9 @@ export class Worker<Message> {
             "job.commit can't apply the writes in `otherwise` exactly once: remove them",
           );
         const steps = claim.acknowledgeIn(transaction);
-        // A run that has timed out must not commit, even if the timeout has not been stored. The acknowledgment
+        // An overdue run must not commit, even if the store does not show that it has ended. The acknowledgment
         // requires that the message exists, so also requiring its absence makes the transaction fail.
-        if (claim.hasTimedOut || getErrorCode(signal.reason) === "TIMEOUT")
+        if (claim.isOverdue || getErrorCode(signal.reason) === "TIMEOUT")
           steps.check(claim.message.key, null);
         const result = transaction.commit(options);
         commits.push(result.catch((error: unknown) => ({ ok: false, error })));

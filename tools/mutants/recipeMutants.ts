@@ -213,7 +213,7 @@ export const recipeMutants: readonly Mutant[] = [
     breaks: "an outage or a stop lets a tick that has timed out write",
     layer,
     file: cron,
-    from: 'hasTimedOut = outcome.status === "timedOut";',
+    from: 'isOverdue = outcome.status === "timedOut" || outcome.status === "abandoned";',
     to: "",
   },
   {

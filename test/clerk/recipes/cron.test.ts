@@ -175,6 +175,24 @@ test("a run that times out is aborted, fenced, reported and recorded, and the ne
   expect(job.ticks[1]!.signal.aborted).toBe(false);
 });
 
+test("a run that a stop has abandoned is fenced, even before the resignation", async () => {
+  let tick: CronTick | undefined;
+  let write: Promise<unknown> | undefined;
+  // The abandoned run is reported while this process is still the leader.
+  const onError = (): void => {
+    write = clerk.transaction().holding(tick!).put("late", "").commit();
+  };
+  const { add } = await setUp("0 * * * *", { stopTimeoutMs: minute, onError });
+  const hang = (current: CronTick) => new Promise(() => (tick = current));
+  const { task, clerk, clock } = await add("2030-01-01T00:30Z", hang);
+  clock.advance(hour);
+  await eventually("the run", async () => tick);
+  const stopped = task.stop();
+  clock.advance(minute);
+  await stopped;
+  expect(await write).toMatchObject({ ok: false });
+});
+
 test("stopping waits for the cleanup of a run that has timed out", async () => {
   const { add } = await setUp("0 * * * *", { timeoutMs: 5 * minute, onError() {} });
   let finish: (() => void) | undefined;

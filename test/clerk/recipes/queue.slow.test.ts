@@ -217,6 +217,18 @@ test("stopping waits for running jobs, takes no more, and gives up after its tim
   ]);
 });
 
+test("a run that a stop has abandoned can't commit", async () => {
+  const clerk = (await startCluster()).clerk();
+  const queue = new Queue<number>(clerk, "q");
+  await fill(queue, 1);
+  const runs: Job<number>[] = [];
+  const task = queue.work((job) => new Promise(() => runs.push(job)), { stopTimeoutMs: 0 });
+  const job = await eventually("the run", async () => runs[0]);
+  await task.stop();
+  expect((await job.commit(clerk.transaction().put("late", ""))).ok).toBe(false);
+  await waitForCounts(queue, { waiting: 1 });
+});
+
 test("a backlog of large messages that has filled the store can be drained", async () => {
   const clerk = (await startCluster({ settings: { maxDataBytes: 2 ** 24 } })).clerk();
   const queue = new Queue<string>(clerk, "q");
