@@ -1,8 +1,7 @@
 /** Calls that are sent again, and the call option `parent`. */
-import { execFile } from "node:child_process";
-import { promisify } from "node:util";
 import { describe, expect, test } from "vitest";
 import { interceptChannel, MprpcController, RpcError, RpcStatus } from "../../rpc/index.js";
+import { execute } from "../support/subprocess.js";
 import { echo, join, keys, retryOnce, startUpload } from "./requestSupport.js";
 import { collect, get, startFeed, texts, watch } from "./streamSupport.js";
 import { bytes, openChannel, text, until } from "./support.js";
@@ -144,7 +143,7 @@ describe("parent", () => {
       await heapAfterCalls();
       process.stdout.write(String((await heapAfterCalls()) - before));`;
     const flags = ["--expose-gc", "--input-type=module"];
-    const { stdout } = await promisify(execFile)(process.execPath, [...flags, "-e", program]);
+    const { stdout } = await execute(process.execPath, [...flags, "-e", program]);
     expect(Number.parseInt(stdout)).toBeLessThan(600_000);
   });
 
