@@ -195,12 +195,20 @@ export class Transaction<
    * Requires that this process still holds a lock or leadership. This fencing check is the only protection against a
    * process that was paused until after its lock expired.
    */
-  holding({ key, token }: Pick<Held, "key" | "token">): this {
+  holding(held: Pick<Held, "key" | "token">): this {
+    const { key, token } = held;
     // Without a key, the comparison would always succeed.
     if (!isUint8Array(key)) throw invalidArgument("expected a lock or leadership (missing await?)");
     checkInteger(token, 1, "the token");
     const isThere = { target: Target.createRevision, relation: Relation.equal, number: token };
-    this.#steps.compares.push({ key: toBytes(key, "key"), ...isThere });
+    const copy = toBytes(key, "key");
+    this.#steps.compares.push({
+      ...isThere,
+      // `commit` calls this getter. By then, a cron tick whose run is overdue has replaced its key with a missing one.
+      get key() {
+        return held.key === key ? copy : toBytes(held.key, "key");
+      },
+    });
     return this;
   }
 
@@ -411,7 +419,7 @@ interface ReadStep {
 
 function copySteps({ compares, operations, reads, otherwise }: BranchSteps): BranchSteps {
   return {
-    compares: [...compares],
+    compares: compares.map((compare) => ({ ...compare })),
     operations: [...operations],
     reads: [...reads],
     otherwise: otherwise && copySteps(otherwise),

@@ -177,20 +177,22 @@ test("a run that times out is aborted, fenced, reported and recorded, and the ne
 
 test("a run that a stop has abandoned is fenced, even before the resignation", async () => {
   let tick: CronTick | undefined;
-  let write: Promise<unknown> | undefined;
+  let writes: Promise<unknown> | undefined;
+  const buildWrite = () => clerk.transaction().holding(tick!).put("late", "");
   // The abandoned run is reported while this process is still the leader.
   const onError = (): void => {
-    write = clerk.transaction().holding(tick!).put("late", "").commit();
+    writes = Promise.all([builtBeforeStop.commit(), buildWrite().commit()]);
   };
   const { add } = await setUp("0 * * * *", { stopTimeoutMs: minute, onError });
   const hang = (current: CronTick) => new Promise(() => (tick = current));
   const { task, clerk, clock } = await add("2030-01-01T00:30Z", hang);
   clock.advance(hour);
   await eventually("the run", async () => tick);
+  const builtBeforeStop = buildWrite();
   const stopped = task.stop();
   clock.advance(minute);
   await stopped;
-  expect(await write).toMatchObject({ ok: false });
+  expect(await writes).toMatchObject([{ ok: false }, { ok: false }]);
 });
 
 test("stopping waits for the cleanup of a run that has timed out", async () => {
