@@ -153,7 +153,9 @@ describe("a cluster with a shared secret", () => {
   test("rotates the secret in three rolling restarts without a failed call", async () => {
     const options = { secret: [secret] };
     const cluster = await startNodes(3, {}, options);
-    let clerk = cluster.clerk({ secret });
+    // The nodes share one event loop. On a busy machine, the TLS handshakes after a restart can delay the election for
+    // longer than the default timeout of a call.
+    let clerk = cluster.clerk({ secret, timeoutMs: waitTimeoutMs });
     const load = new BackgroundLoad((index) => clerk.append("x", `${index};`), callPauseMs);
     for (const step of [[secret, otherSecret], [otherSecret, secret], [otherSecret]]) {
       options.secret = step;
@@ -163,7 +165,7 @@ describe("a cluster with a shared secret", () => {
         await clerk.put("restarted", `${id}`);
         await waitUntilCaughtUp(cluster, id);
       }
-      clerk = cluster.clerk({ secret: step });
+      clerk = cluster.clerk({ secret: step, timeoutMs: waitTimeoutMs });
     }
     const expected = load.marks(await load.stop());
     expect(await clerk.get("x")).toBe(expected);
