@@ -3,7 +3,6 @@ import { randomBytes, X509Certificate } from "node:crypto";
 import { existsSync, statSync } from "node:fs";
 import { readFile } from "node:fs/promises";
 import { join } from "node:path";
-import { setTimeout as sleep } from "node:timers/promises";
 import { MprpcConfig } from "../config/mprpcConfig.js";
 import { getKeyId } from "../rpc/tls/revokedKeys.js";
 import { parseNodeId } from "./server/serverCommand.js";
@@ -72,7 +71,7 @@ const subcommands = {
   client: {
     operands: "<dir> <name>",
     description: "issue a user's certificate, valid for one year, in DIR/NAME",
-    run: issueClientFromNow,
+    run: issueClient,
   },
   revoke: {
     operands: "<dir> <id|name|file>",
@@ -215,21 +214,10 @@ function getIdentityDirectory(directory: string, name: string): string {
   throw new UsageError(`invalid name ${JSON.stringify(name)}: ${allowed}`);
 }
 
-/**
- * Removing a user revokes the certificates that were valid by then, so a new one must not be backdated. Its dates are
- * whole seconds, and the user may have been removed during this second, so it starts with the next one.
- */
-async function issueClientFromNow(context: CertContext): Promise<string> {
-  const nextSecondMs = (Math.floor(Date.now() / 1_000) + 1) * 1_000;
-  // OpenSSL reads a coarse clock, which can be a few milliseconds behind.
-  await sleep(nextSecondMs - Date.now() + 20);
-  return issueClient(context, new Date(nextSecondMs));
-}
-
-async function issueClient({ directory, name }: CertContext, notBefore?: Date): Promise<string> {
+async function issueClient({ directory, name }: CertContext): Promise<string> {
   const ca = await loadCa(directory);
   const own = getIdentityDirectory(directory, name);
-  const issued = await ca.issueClient(name, notBefore);
+  const issued = await ca.issueClient(name);
   const id = getRevocationId(issued.cert);
   await recordIssuedId(own, id);
   await writeIdentity(own, ca.ca, issued);

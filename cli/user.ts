@@ -51,7 +51,7 @@ const subcommands = {
   },
   remove: {
     operands: "<name>",
-    description: "remove a user, and revoke its password, tokens and certificates",
+    description: "remove a user, and revoke its password and tokens, but not its certificates",
     run: remove,
   },
   revoke: { operands: "<name> <id>", description: "revoke the token with this ID", run: revoke },
@@ -148,7 +148,7 @@ async function newPassword(terminal: Terminal): Promise<string> {
 
 async function remove({ access, name }: UserContext): Promise<string> {
   await access.change({ remove_user: name });
-  return "";
+  return `If ${name} has a certificate, also run "npx mprpc-raft cert revoke DIR ${name}". Otherwise it works again if the user is recreated or access control is disabled\n`;
 }
 
 async function revoke({ access, name, id }: UserContext): Promise<string> {

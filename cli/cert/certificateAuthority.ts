@@ -12,7 +12,7 @@ import { anyNodeName, getNodeDnsName } from "../../rpc/tls/tlsDirectory.js";
 const dayMs = 24 * 3600 * 1000;
 const caValidityDays = 3650;
 const certificateValidityDays = 365;
-/** By default, certificates are backdated by one day to tolerate clock skew. */
+/** Certificates are backdated by one day to tolerate clock skew. */
 const clockSkewMs = dayMs;
 
 const algorithm = { name: "ECDSA", namedCurve: "P-256", hash: "SHA-256" };
@@ -22,11 +22,6 @@ const { subtle } = webcrypto;
 export interface Issued {
   readonly cert: string;
   readonly key: string;
-}
-
-interface Validity {
-  readonly notBefore: Date;
-  readonly notAfter: Date;
 }
 
 export interface NodeCertificateOptions {
@@ -114,7 +109,7 @@ export class CertificateAuthority {
     names: readonly string[],
     days = certificateValidityDays,
   ): Promise<Issued> {
-    return this.#issue(commonName, validFor(days), [
+    return this.#issue(commonName, days, [
       new x509.ExtendedKeyUsageExtension([
         x509.ExtendedKeyUsage.serverAuth,
         x509.ExtendedKeyUsage.clientAuth,
@@ -126,17 +121,13 @@ export class CertificateAuthority {
   }
 
   /** Issues a certificate that is valid only for client authentication. */
-  issueClient(user: string, notBefore?: Date): Promise<Issued> {
-    return this.#issue(user, validFor(certificateValidityDays, notBefore), [
+  issueClient(user: string): Promise<Issued> {
+    return this.#issue(user, certificateValidityDays, [
       new x509.ExtendedKeyUsageExtension([x509.ExtendedKeyUsage.clientAuth]),
     ]);
   }
 
-  async #issue(
-    commonName: string,
-    validity: Validity,
-    extensions: x509.Extension[],
-  ): Promise<Issued> {
+  async #issue(commonName: string, days: number, extensions: x509.Extension[]): Promise<Issued> {
     const signingKey = await subtle.importKey(
       "pkcs8",
       x509.PemConverter.decodeFirst(this.#key),
@@ -151,7 +142,7 @@ export class CertificateAuthority {
       publicKey: keys.publicKey,
       signingKey,
       signingAlgorithm: algorithm,
-      ...validity,
+      ...validFor(days),
       extensions: [
         new x509.KeyUsagesExtension(x509.KeyUsageFlags.digitalSignature, true),
         await x509.AuthorityKeyIdentifierExtension.create(this.#certificate.publicKey),
@@ -171,6 +162,7 @@ async function toPem(key: webcrypto.CryptoKey): Promise<string> {
   return `${x509.PemConverter.encode(bytes, "PRIVATE KEY")}\n`;
 }
 
-function validFor(days: number, notBefore = new Date(Date.now() - clockSkewMs)): Validity {
-  return { notBefore, notAfter: new Date(Date.now() + days * dayMs) };
+function validFor(days: number): { readonly notBefore: Date; readonly notAfter: Date } {
+  const now = Date.now();
+  return { notBefore: new Date(now - clockSkewMs), notAfter: new Date(now + days * dayMs) };
 }

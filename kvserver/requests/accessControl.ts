@@ -40,7 +40,7 @@ export interface AccessControlConfig {
 /** Returns the first permission that the user lacks, or null. Administrators are not checked. */
 export type AccessCheck = (user: User) => Denial | null;
 
-const noUsers = new Users({ roles: [], users: [], removed_users: [] });
+const noUsers = new Users({ roles: [], users: [] });
 const loadingText = "the node is loading its state";
 const loadingUser = createDeniedUser("unavailable", loadingText);
 

@@ -36,6 +36,13 @@ describe("mprpc-raft cert", () => {
     writeFileSync(configFile, nodes);
   });
 
+  it("backdates client certificates, for nodes whose clocks are behind", async () => {
+    await cert("init", directory, "-f", configFile);
+    await cert("client", directory, "ada");
+    const { validFrom } = new X509Certificate(read("ada", "tls.crt"));
+    expect(Date.parse(validFrom)).toBeLessThan(Date.now() - 3_600_000);
+  });
+
   const filesOf = (owner: string) => ({
     ca: read(owner, "ca.crt"),
     cert: read(owner, "tls.crt"),

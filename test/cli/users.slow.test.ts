@@ -85,7 +85,7 @@ it("create users, and grant and revoke permissions", async () => {
   expect((await run(kv, "put a/x 1", ada)).err).toContain("permission denied");
   await output(user, `revoke ada ${id.exec(users)![1]}`, root);
   expect((await run(kv, "put a/x 1", ada)).err).toContain("authentication failed");
-  await output(user, "remove ada", root);
+  expect(await output(user, "remove ada", root)).toContain("cert revoke DIR ada");
   await output(role, "remove writer", root);
   expect(await output(user, "list", root)).toBe("root --admin --password\n");
 

@@ -29,16 +29,8 @@ export const accessMutants: readonly Mutant[] = [
     breaks: "a revoked etcd token or login has full access once access control is disabled",
     layer,
     file: clients,
-    from: "user.rejection === null ? unrestrictedUser : user",
+    from: "principal.resolve(users).rejection === null ? unrestrictedUser : revokedLogin",
     to: "unrestrictedUser",
-  },
-  {
-    name: "revocation forgets a removed user's certificates",
-    breaks: "a removed user's certificate has full access once access control is disabled",
-    layer,
-    file: clients,
-    from: "isRevoked ? { ...origin, identity: undefined } : origin",
-    to: "origin",
   },
   {
     name: "revocation forgets renewals",

@@ -20,8 +20,6 @@ type UserEntries = Map<string, UserEntry>;
 const maxGrantsPerUser = 1024;
 /** The ID is logged with each of the user's writes. */
 const maxSecretIdBytes = 32;
-/** Older removals are forgotten, because every change logs the whole document. */
-const maxRemovedUsers = 1_000;
 /** Names appear in logs and terminals, where control and formatting characters could forge or hide text. */
 const namePattern = /^[^\p{Cc}\p{Cf}]+$/u;
 
@@ -42,29 +40,11 @@ export function applyAccessChange(
   changeSecrets(users, request, secret);
   for (const role of roles.values()) checkName("role", role.name);
   for (const user of users.values()) checkUser(user, roles);
-  const encoded = encodeDocument({
-    roles: [...roles.values()],
-    users: [...users.values()],
-    removed_users: document.removed_users,
-  });
+  const encoded = encodeDocument({ roles: [...roles.values()], users: [...users.values()] });
   if (encoded.length <= replicated.maxAccessBytes) return encoded;
   throw preconditionError(
     `users and roles exceed the size limit of ${replicated.maxAccessBytes} bytes`,
   );
-}
-
-/** Revokes the certificates of the user `name`, which is about to be removed. Does nothing if there is no such user. */
-export function recordRemoval(
-  document: AccessDocument,
-  name: string,
-  nowMs: number,
-): AccessDocument {
-  if (!document.users.some((user) => user.name === name)) return document;
-  const earlier = document.removed_users.find((user) => user.name === name);
-  const others = document.removed_users.filter((user) => user !== earlier);
-  // A leader whose clock is behind must not undo an earlier revocation.
-  const removed_at = Math.max(Math.floor(nowMs / 1_000), earlier?.removed_at ?? 0);
-  return { ...document, removed_users: [...others, { name, removed_at }].slice(-maxRemovedUsers) };
 }
 
 function changeRoles(roles: Roles, users: UserEntries, request: ChangeRequest): void {

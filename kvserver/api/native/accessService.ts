@@ -1,7 +1,6 @@
 import { wrongLoginText } from "../../../cluster/accessPolicy.js";
 import { requireAdmin } from "../../../cluster/replica/replicaParts.js";
 import { preconditionError, toPromise } from "../../../cluster/requestError.js";
-import { dateNow } from "../../../lib/timers.js";
 import { Access, type mprpc } from "../../../proto/index.js";
 import { describeReservedGrants, Outcome } from "../../../proto/keyValue.js";
 import { RpcError, RpcStatus } from "../../../rpc/status.js";
@@ -10,7 +9,7 @@ import { encodeAccess } from "../../state/log/entries.js";
 import { nativeVersion } from "../../../raft/core/index.js";
 import type { ServiceParts } from "../../requests/serviceParts.js";
 import { unpackOutcome, type PackedOutcome } from "../../state/packedOutcome.js";
-import { applyAccessChange, recordRemoval, type ChangeRequest } from "./accessChange.js";
+import { applyAccessChange, type ChangeRequest } from "./accessChange.js";
 import { decodeDocument, getRangeGrants, type Secret } from "../../state/users/accessDocument.js";
 import { Users } from "../../state/users/users.js";
 
@@ -84,7 +83,6 @@ export class AccessService extends Access {
     return {
       revision,
       roles,
-      removed_users: [],
       users: users.map((user) => ({ ...user, secrets: user.secrets.map(withoutHash) })),
     };
   }
@@ -97,8 +95,7 @@ export class AccessService extends Access {
   ): Promise<PackedOutcome> {
     const { state, clock, proposals, requests } = this.#config;
     const { revision, document } = state.machine.access;
-    const current = recordRemoval(decodeDocument(document), change.remove_user, dateNow());
-    const changed = applyAccessChange(current, change, secret);
+    const changed = applyAccessChange(decodeDocument(document), change, secret);
     this.#checkAdministrators(new Users(decodeDocument(changed)), change, controller);
     return toPromise((done) => {
       const request = requests.add(controller, done);
@@ -116,7 +113,7 @@ export class AccessService extends Access {
     if (after.haveAdministratorWithSecret) return;
     // Unlike the connection's certificate, the credential is also known for a forwarded request.
     const sender = access.decodeCredential(access.getCredential(controller));
-    if (sender?.secretId === null && sender.resolve(after).isAdmin) return;
+    if (sender?.secretId === null && after.find(sender.name)?.isAdmin === true) return;
     throw preconditionError(
       "at least one administrator must have a password or a token, or send this change with a client certificate",
     );

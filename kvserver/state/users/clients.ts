@@ -8,7 +8,6 @@ import { replicated } from "../../../proto/limits.js";
 import { NodeIdentity } from "../../../raft/handshake/nodeHandshake.js";
 import type { PeerIdentity, Principal } from "../../../rpc/peerIdentity.js";
 import type { CallOrigin } from "../../../rpc/mprpcController.js";
-import { hasSharedSecret } from "../../../rpc/tls/sharedSecret.js";
 import type { KvOptions } from "../../options.js";
 import { unrestrictedUser, createDeniedUser, type User, type Users } from "./users.js";
 
@@ -23,13 +22,6 @@ const noCertificateText = `no administrator exists yet: connect with a client ce
 const noCertificate = createDeniedUser("noCertificate", noCertificateText);
 const revokedLogin = createDeniedUser("unauthenticated", "login is no longer valid");
 const noSuchUser = createDeniedUser("denied", "unknown user in client certificate");
-const revokedCertificate = createDeniedUser(
-  "denied",
-  'the client certificate was revoked when its user was removed: issue a new one with "npx mprpc-raft cert client"',
-);
-
-/** Set in the first byte of a certificate's credential. No name is long enough to need this bit. */
-const certificateFlag = 0x80;
 
 /** The identity of an authenticated client. */
 export class UserPrincipal implements Principal {
@@ -37,37 +29,23 @@ export class UserPrincipal implements Principal {
   readonly name: string;
   /** ID of the password or token used to log in. Null for certificate authentication and for protocol v1 clients. */
   readonly secretId: Uint8Array | null;
-  /** The client certificate's `notBefore`, in seconds since the Unix epoch. Null for other clients. */
-  readonly #validFrom: number | null;
   /** Cached lookup result, valid as long as the current users are `#users`. */
   #user = unrestrictedUser;
   #users: Users | null = null;
   #credential: Uint8Array | null = null;
 
-  constructor(name: string, secretId: Uint8Array | null = null, validFrom: number | null = null) {
+  constructor(name: string, secretId: Uint8Array | null = null) {
     this.name = name;
     this.secretId = secretId;
-    this.#validFrom = validFrom;
   }
 
-  /**
-   * This principal as it is logged and forwarded. It is empty if no user can have the name.
-   *
-   *     with a certificate:  u8 (name length + certificateFlag), name, u32 validFrom
-   *     otherwise:           u8 name length, name, secret ID (if any)
-   */
+  /** This principal as it is logged and forwarded: u8 length, name, secret ID. Empty if no user can have the name. */
   get credential(): Uint8Array {
-    return (this.#credential ??= this.#encode());
-  }
-
-  #encode(): Uint8Array {
+    if (this.#credential !== null) return this.#credential;
     const name = Buffer.from(this.name);
     if (name.length > replicated.maxUserNameBytes) return noBytes;
-    if (this.#validFrom === null)
-      return Buffer.concat([Uint8Array.of(name.length), name, this.secretId ?? noBytes]);
-    const validFrom = Buffer.alloc(4);
-    validFrom.writeUInt32LE(this.#validFrom);
-    return Buffer.concat([Uint8Array.of(name.length + certificateFlag), name, validFrom]);
+    const parts = [Uint8Array.of(name.length), name, this.secretId ?? noBytes];
+    return (this.#credential = Buffer.concat(parts));
   }
 
   resolve(users: Users): User {
@@ -77,8 +55,6 @@ export class UserPrincipal implements Principal {
   }
 
   #find(users: Users): User {
-    if (this.#validFrom !== null && users.wasRemovedSince(this.name, this.#validFrom))
-      return revokedCertificate;
     const user = users.find(this.name);
     const id = this.secretId;
     if (id === null) return user ?? noSuchUser;
@@ -100,33 +76,23 @@ export class UserPrincipal implements Principal {
  * | anything else without TLS   | full access                     | denied                 |
  * | anything else with TLS      | depends on `clientAccess`       | denied                 |
  *
- * A certificate that predates the removal of its user grants nothing, in either mode.
- *
  * A member's full access does not extend to logged writes: a write without a credential is applied as anonymous.
  */
 export function resolveUser(origin: CallOrigin, users: Users, options: ClientOptions): User {
   const { principal } = origin;
   if (principal?.privileged === true) return unrestrictedUser;
   if (principal instanceof NodeIdentity) return unauthenticated;
-  if (!users.isAuthEnabled) return resolveWithoutAuth(origin, users, options);
+  if (!users.isAuthEnabled) {
+    if (isTrusted(origin, options.clientAccess)) return unrestrictedUser;
+    if (principal instanceof UserPrincipal)
+      return principal.resolve(users).rejection === null ? unrestrictedUser : revokedLogin;
+    return denyBadCertificate(origin, "noCertificate") ?? noCertificate;
+  }
   if (principal instanceof UserPrincipal) return principal.resolve(users);
   const found = identify(origin, options);
   if (found === undefined) return denyBadCertificate(origin) ?? unauthenticated;
   origin.principal = found;
   return found.resolve(users);
-}
-
-function resolveWithoutAuth(origin: CallOrigin, users: Users, options: ClientOptions): User {
-  const { principal, identity } = origin;
-  const isRevoked = identifyCertificate(identity)?.resolve(users) === revokedCertificate;
-  if (isTrusted(isRevoked ? { ...origin, identity: undefined } : origin, options.clientAccess))
-    return unrestrictedUser;
-  if (principal instanceof UserPrincipal) {
-    const user = principal.resolve(users);
-    return user.rejection === null ? unrestrictedUser : user;
-  }
-  if (isRevoked) return revokedCertificate;
-  return denyBadCertificate(origin, "noCertificate") ?? noCertificate;
 }
 
 function denyBadCertificate(
@@ -142,27 +108,8 @@ function identify(origin: CallOrigin, { v1User }: ClientOptions): UserPrincipal 
   // `v1User` applies only without TLS. Anyone can open a TLS connection, whereas a node accepts plaintext only on
   // loopback or with `clientAccess=plaintext`.
   const isPlainV1 = origin.protocolVersion === 1 && origin.encrypted !== true;
-  if (!isPlainV1) return identifyCertificate(origin.identity);
-  return v1User === "" ? undefined : new UserPrincipal(v1User);
-}
-
-/** Every request checks its connection's certificate, so parse each one only once. */
-const certificateUsers = new WeakMap<PeerIdentity, UserPrincipal | undefined>();
-
-function identifyCertificate(identity: PeerIdentity | undefined): UserPrincipal | undefined {
-  if (identity === undefined) return undefined;
-  if (!certificateUsers.has(identity)) certificateUsers.set(identity, parseCertificate(identity));
-  return certificateUsers.get(identity);
-}
-
-function parseCertificate(identity: PeerIdentity): UserPrincipal | undefined {
-  const name = getCertificateUser(identity);
-  if (name === "") return undefined;
-  // The certificate that is derived from the shared secret can't be reissued, so only a rotation revokes it.
-  if (hasSharedSecret(identity)) return new UserPrincipal(name);
-  const validFromMs = Date.parse(identity.certificate.validFrom);
-  // A date that is unreadable, or before 1970, precedes every removal.
-  return new UserPrincipal(name, null, validFromMs > 0 ? validFromMs / 1_000 : 0);
+  const name = isPlainV1 ? v1User : getCertificateUser(origin.identity);
+  return name === "" ? undefined : new UserPrincipal(name);
 }
 
 /**
@@ -177,11 +124,9 @@ export function getCredential(origin: CallOrigin, options: ClientOptions): Uint8
 export function decodeCredential(credential: Uint8Array): UserPrincipal | undefined {
   if (credential.length === 0) return undefined;
   const bytes = Buffer.from(credential);
-  const nameEnd = 1 + (bytes[0]! & ~certificateFlag);
-  const name = bytes.toString("utf8", 1, nameEnd);
-  const rest = bytes.subarray(nameEnd);
-  if (bytes[0]! < certificateFlag) return new UserPrincipal(name, rest.length > 0 ? rest : null);
-  return rest.length === 4 ? new UserPrincipal(name, null, rest.readUInt32LE()) : undefined;
+  const nameEnd = 1 + bytes[0]!;
+  const secretId = nameEnd < bytes.length ? bytes.subarray(nameEnd) : null;
+  return new UserPrincipal(bytes.toString("utf8", 1, nameEnd), secretId);
 }
 
 /** Returns the user of a logged write. Depends only on replicated state. */
@@ -191,10 +136,10 @@ export function resolveCredential(credential: Uint8Array, users: Users): User {
 }
 
 /** Returns the common name of a client certificate, or "" unless it has exactly one. */
-function getCertificateUser(identity: PeerIdentity): string {
+function getCertificateUser(identity: PeerIdentity | undefined): string {
   if (!isClientCertificate(identity)) return "";
   // " + " separates the attributes of a multi-valued RDN. A plus sign within a value is escaped.
-  const attributes = identity.subject.split(/\n| \+ /);
+  const attributes = identity!.subject.split(/\n| \+ /);
   const names = attributes.filter((attribute) => attribute.startsWith("CN="));
   return names.length === 1 ? unescapeAttribute(names[0]!.slice(3)) : "";
 }

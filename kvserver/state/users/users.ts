@@ -60,14 +60,12 @@ export class Users {
   readonly isAuthEnabled: boolean;
   readonly #roles: ReadonlyMap<string, Role>;
   readonly #entries: ReadonlyMap<string, UserEntry>;
-  readonly #removedAt: ReadonlyMap<string, number>;
   /** Cache of users, populated lazily. */
   readonly #users = new Map<string, User>();
 
-  constructor({ roles, users, removed_users }: AccessDocument) {
+  constructor({ roles, users }: AccessDocument) {
     this.#roles = new Map(roles.map((role) => [role.name, role]));
     this.#entries = new Map(users.map((user) => [user.name, user]));
-    this.#removedAt = new Map(removed_users.map((user) => [user.name, user.removed_at]));
     this.isAuthEnabled = users.some((user) => this.#isAdmin(user));
   }
 
@@ -78,12 +76,6 @@ export class Users {
     const user = this.#createUser(entry);
     this.#users.set(name, user);
     return user;
-  }
-
-  /** Whether a user of this name was removed at or after a time, in seconds since the Unix epoch. */
-  wasRemovedSince(name: string, seconds: number): boolean {
-    const removedAt = this.#removedAt.get(name);
-    return removedAt !== undefined && removedAt >= seconds;
   }
 
   findRole(name: string): Role | undefined {

@@ -57,8 +57,7 @@ async function statusOf<Req>(
 /** Returns the status of a put over TLS from a client with a certificate for the user "app". */
 async function putWith(certificate: Partial<PeerIdentity>): Promise<string> {
   const trusted = { authorized: true, subject: "O=x\nCN=app", subjectAltNames: [] };
-  const parsed = { validFrom: "Jan  1 00:00:00 2026 GMT" };
-  const identity = { ...trusted, certificate: parsed, ...certificate } as unknown as PeerIdentity;
+  const identity = { ...trusted, ...certificate } as unknown as PeerIdentity;
   return (await store.put("a/1", connection({ encrypted: true, identity }))).status;
 }
 

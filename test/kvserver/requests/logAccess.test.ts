@@ -1,7 +1,6 @@
 /** Who can make the replicas work, and for how long its traces stay. */
 import { afterAll, beforeAll, expect, it } from "vitest";
 import { toPromise } from "../../../cluster/requestError.js";
-import { resolveCredential, UserPrincipal } from "../../../kvserver/state/users/clients.js";
 import { OperationKind, Outcome } from "../../../proto/keyValue.js";
 import { addUser, changeAccess, startSecured } from "../../support/access.js";
 import { bytes, type InProcessCluster } from "../../support/inProcessCluster.js";
@@ -64,21 +63,6 @@ it("removing a user frees its empty leases, and deletes no key", async () => {
     outcomes.push((await root.txn({ operations: [grant(id)] })).outcome);
   expect(outcomes).toEqual([Outcome.ok, Outcome.leaseExists, Outcome.leaseExists]);
   expect(await root.get("a")).toBe("1");
-});
-
-const encodeCertificate = (validFrom: number) =>
-  new UserPrincipal("ada", null, validFrom).credential;
-
-it("a logged write with the certificate of a removed user is denied, although the name exists again", async () => {
-  await addUser(cluster, "ada", []);
-  const before = encodeCertificate(Math.floor(Date.now() / 1_000));
-  await changeAccess(cluster, { remove_user: "ada" });
-  const after = encodeCertificate(Math.floor(Date.now() / 1_000) + 1);
-  await addUser(cluster, "ada", []);
-  const { users } = cluster.node(0).server.machine;
-  expect(resolveCredential(before, users).rejection?.message).toContain("was revoked");
-  expect(resolveCredential(after, users)).toMatchObject({ name: "ada", rejection: null });
-  expect(resolveCredential(after.subarray(0, -1), users).rejection).not.toBeNull();
 });
 
 it("the default limits bound a small request that copies a large value many times", async () => {
