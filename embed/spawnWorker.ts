@@ -4,8 +4,7 @@ import { startThread } from "../lib/startThread.js";
 
 /** A CommonJS loader for the chunks. A stack trace shows their lines in the published file. */
 const loader = `
-  const { chunks, script } = require("node:worker_threads").workerData;
-  process.argv[1] = script;
+  const { chunks } = require("node:worker_threads").workerData;
   const modules = {};
   function load(name) {
     if (!(name in chunks)) return require(name);
@@ -35,8 +34,7 @@ export function spawnWorker(data: object, transferList: MessagePort[]): Worker {
   const { NODE_OPTIONS: _, ...env } = process.env;
   return startThread(loader, {
     name: "mprpc-raft",
-    // `checkStoreUser` needs the path of the application's script.
-    workerData: { ...data, chunks, script: process.argv[1] ?? "" },
+    workerData: { ...data, chunks },
     transferList,
     execArgv: ["--no-warnings"],
     env,

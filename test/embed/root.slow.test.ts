@@ -1,5 +1,5 @@
 /** Root, as under sudo or cron, visits the store of another user. */
-import { chownSync, lchownSync, mkdirSync, readdirSync, symlinkSync, writeFileSync } from "node:fs";
+import { chownSync, mkdirSync, readdirSync, symlinkSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { describe, expect, test } from "vitest";
 import { command as dataCommand } from "../../cli/data.js";
@@ -70,47 +70,35 @@ describe.runIf(isRoot)("root", () => {
     expect(await findRootFiles(dataDir)).toBe("");
   });
 
-  test("creates nothing on a path that another user controls", async () => {
-    const [foreign, own, source, planted] = [tempDir(), tempDir(), tempDir(), tempDir()];
+  test("is rejected by a node that another user has started, and that has not joined yet", async () => {
+    const dataDir = tempDir();
+    writeFileSync(path.join(dataDir, "joined"), "");
+    chownSync(path.join(dataDir, "joined"), 5000, 5000);
+    await expect(startNode({ dataDir })).rejects.toThrow(advice);
+    expect(readdirSync(dataDir)).toEqual(["joined"]);
+  });
+
+  test.each([".", "data"])("creates stores at %s in a mounted directory", async (name) => {
+    const mount = (): string => {
+      const directory = tempDir();
+      chownSync(directory, 5000, 5000);
+      return path.join(directory, name);
+    };
+    const [source, restored, recovered] = [mount(), mount(), mount()];
     const node = await start({ dataDir: source });
     await node.clerk.put("x", "1");
     await node.close();
-    const backup = path.join(own, "backup");
+    const backup = path.join(tempDir(), "backup");
     await runInTerminal(dataCommand, ["export", source, backup, "--through-log"]);
-    const [missing, renamable] = [path.join(foreign, "missing"), path.join(foreign, "root")];
-    chownSync(foreign, 5000, 5000);
-    mkdirSync(renamable);
-    symlinkSync(renamable, path.join(own, "link"));
-    symlinkSync(backup, path.join(planted, "identity"));
-    lchownSync(path.join(planted, "identity"), 5000, 5000);
-    const check = async (dataDir: string): Promise<void> => {
-      await expect(WalPersister.open(dataDir, { nodeId: 0 })).rejects.toThrow(advice);
-      for (const { err } of [
-        await runInTerminal(restore, [backup, "--peers", "none", "--data-dir", dataDir]),
-        await runInTerminal(dataCommand, ["recover", source, "--to", dataDir, "--yes"]),
-      ])
-        expect(err).toContain(advice);
-    };
-    for (const it of [foreign, missing, renamable, path.join(own, "link"), planted])
-      await check(it);
-    await expect(startNode({ dataDir: missing })).rejects.toThrow(advice);
+    await runInTerminal(restore, [backup, "--peers", "none", "--data-dir", restored]);
+    await runInTerminal(dataCommand, ["recover", source, "--to", recovered, "--yes"]);
+    for (const dataDir of [source, restored, recovered])
+      expect((await runInTerminal(kv, ["get", "x", "-f", dataDir])).out).toContain("1");
+    await (await WalPersister.open(mount(), { nodeId: 0 })).close();
     const stateMachine = { name: "empty", apply() {}, snapshot: () => "", restore() {} };
-    await expect(startReplica({ dataDir: missing, stateMachine })).rejects.toThrow(advice);
-    expect((await runInTerminal(kv, ["get", "x", "-f", foreign])).err).toContain(advice);
-    expect(readdirSync(foreign, { recursive: true })).toEqual(["root"]);
-  });
-
-  test("may create a store in the project of the user whose script it runs", async () => {
-    const project = tempDir();
-    const entryPoint = JSON.stringify(path.join(root, "dist/embed/index.js"));
-    const program = `import { startNode } from ${entryPoint};
-      await (await startNode({ dataDir: "data" })).close();`;
-    writeFileSync(path.join(project, "app.mjs"), program);
-    chownSync(project, 5000, 5000);
-    const run = () => new Subprocess(["app.mjs"], { cwd: project }).result();
-    expect(await run()).toMatchObject({ code: 0, err: "" });
-    chownSync(path.join(project, "data"), 5000, 5000);
-    expect((await run()).err).toContain(advice);
+    await (await startReplica({ dataDir: mount(), stateMachine })).close();
+    const launcher = [path.join(root, "dist/kvserver/main.js"), "-n", "1", "-f", "nodes.conf"];
+    await new Subprocess([...launcher, "--data-dir", mount()], { cwd: tempDir() }).prints("Ready");
   });
 
   test("does not trust the owner file", async () => {
