@@ -9,12 +9,13 @@ import { resolveOptions } from "../embed/options.js";
 import { connectToOwner, matchesOwner, readOwnerFile } from "../embed/ownerFile.js";
 import type { EmbeddedNode } from "../embed/startNode.js";
 import { getErrorCode } from "../lib/errors.js";
+import { resolveDataLinks } from "../lib/links.js";
 import { checkStoreUser } from "../lib/storeUser.js";
 import { printError, type Terminal } from "./commandLine.js";
 
 /** @throws Error if no node is running in `directory`. */
 export async function findLocalRoute(directory: string): Promise<LocalRoute> {
-  const dataDir = path.resolve(directory);
+  const dataDir = resolveDataLinks(directory);
   if (await isRunning(dataDir)) return new LocalRoute(dataDir);
   throw new Error(
     `no embedded node is running in ${dataDir}: check the path, or start the application`,

@@ -5,6 +5,7 @@ import { callMethod } from "../clerk/clusterMembers.js";
 import { type Login, type Security } from "../clerk/login.js";
 import { LeaseHolder } from "../embed/leaseHolder.js";
 import { LocalClerk, LocalRoute } from "../embed/localClerk.js";
+import { resolveDataLinks } from "../lib/links.js";
 import { findLocalRoute, hasStoreWithoutAddress, openStore } from "./localNode.js";
 import { stripComment } from "../lib/comments.js";
 import {
@@ -25,7 +26,6 @@ import { RpcError, RpcStatus } from "../rpc/status.js";
 import { getInternals } from "../clerk/clerk.js";
 import type { RpcChannel } from "../rpc/index.js";
 import { existsSync, statSync } from "node:fs";
-import path from "node:path";
 import { LocalNodeMethods } from "../proto/index.js";
 
 export const clusterFlags = {
@@ -67,7 +67,7 @@ export async function withClerk<T>(
   const configPath = findConfigFile(values, env);
   const security = await loadSecurity(values, env);
   const options = { ...settings, ...parseTimeout(values) };
-  const dataDir = isDirectory(configPath) ? path.resolve(configPath) : undefined;
+  const dataDir = isDirectory(configPath) ? resolveDataLinks(configPath) : undefined;
   const node = dataDir && opensStore ? await openStore(dataDir, terminal) : undefined;
   const route = dataDir && (node ? new LocalRoute(dataDir) : await findLocalRoute(dataDir));
   const holder =

@@ -4,18 +4,19 @@ import { findNodeIds } from "../cluster/nodeDirectories.js";
 import { canonicalAddress, parseAddress, wildcardHosts } from "../lib/address.js";
 import { ConfigError } from "../lib/configError.js";
 import { formatValue, getErrorCode } from "../lib/errors.js";
+import { resolveDataLinks, resolveLinks } from "../lib/links.js";
 import type { Logger } from "../lib/logger.js";
 import { checkOptionNames, type OptionNames } from "../lib/optionNames.js";
 import { systemError } from "../lib/storageError.js";
 import type { ServerAddress } from "../rpc/index.js";
-import { readdirSync, realpathSync } from "node:fs";
+import { readdirSync } from "node:fs";
 
 /** The options of a node that runs inside the application. Only `address` differs between the instances. */
 export interface EmbedOptions<Settings = Record<string, string | number | boolean>> {
   /**
    * A directory on a persistent disk, which the processes of one instance share. It is created if necessary, and records
    * which member the instance is. A client neither creates nor writes it. It must not be inside `.next`, `.nuxt`, `.output`
-   * or `.svelte-kit`, which builds delete.
+   * or `.svelte-kit`, which builds delete. Symbolic links are resolved once, at the start.
    */
   readonly dataDir: string;
   /**
@@ -88,7 +89,7 @@ export const embedOptionNames: OptionNames<EmbedOptions> = {
   signal: true,
 };
 
-/** Checks the options that don't depend on the stored data, and ignores unknown ones. @throws ConfigError */
+/** Checks the options that don't depend on the stored data, and ignores unknown ones. @throws ConfigError, StorageError */
 export function resolveOptions(options: EmbedOptions<object>): WorkerOptions {
   const { dataDir, secret, certs, settings = {}, log } = options;
   const levels = ["debug", "info", "warn", "error"] as const;
@@ -96,9 +97,9 @@ export function resolveOptions(options: EmbedOptions<object>): WorkerOptions {
     throw new ConfigError("log", 0, `expected an object with the methods ${levels.join(", ")}`);
   const entries = Object.entries(settings).filter(([, value]) => value !== undefined);
   if ("backupDir" in settings && settings.backupDir)
-    resolveDurablePath("backupDir", settings.backupDir);
+    entries.push(["backupDir", resolveLinks(resolveDurablePath("backupDir", settings.backupDir))]);
   return {
-    dataDir: resolveDurablePath("dataDir", dataDir),
+    dataDir: resolveDataLinks(resolveDurablePath("dataDir", dataDir)),
     network: resolveNetwork(options),
     secret,
     certs: certs === undefined ? undefined : resolvePath("certs", certs),
@@ -178,20 +179,11 @@ function normalize(option: string, text: unknown): string {
 /** Also rejects a framework's build output. The standalone server of Next.js makes that its working directory. */
 function resolveDurablePath(option: string, directory: unknown): string {
   const resolved = resolvePath(option, directory);
-  const names = [resolved, findRealAncestor(resolved)].flatMap((it) => it.split(path.sep));
+  const names = [resolved, resolveLinks(resolved)].flatMap((it) => it.split(path.sep));
   const output = [".next", ".nuxt", ".output", ".svelte-kit"].find((it) => names.includes(it));
   if (output === undefined) return resolved;
   const problem = `${resolved} is inside ${output}, which the next build deletes: use an absolute path outside of it`;
   throw new ConfigError(option, 0, problem);
-}
-
-/** Returns the part of `file` that exists, with its symbolic links resolved. */
-function findRealAncestor(file: string): string {
-  try {
-    return realpathSync(file);
-  } catch {
-    return path.dirname(file) === file ? file : findRealAncestor(path.dirname(file));
-  }
 }
 
 function resolvePath(option: string, directory: unknown): string {

@@ -103,6 +103,7 @@ export function corruptionError(explanation: string, file: string, offset: numbe
 export function lostDataError(event: string, file: string): StorageError {
   const advice =
     "Check that the data directory holds the data that you expect, and start the node again. " +
-    "Always stop a node before you delete, move or restore its files";
+    "Always stop a node before you delete, move or restore its files. " +
+    "If nobody has touched them, check that the file system has stable inode numbers";
   return new StorageError("MISSING", `${event} while the node was running. ${advice}`, { file });
 }

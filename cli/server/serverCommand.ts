@@ -3,6 +3,7 @@ import { existsSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { setFlagsFromString } from "node:v8";
 import { MprpcConfig, type NodeAddress, formatConfigFile } from "../../config/mprpcConfig.js";
+import { resolveDataLinks } from "../../lib/links.js";
 import {
   exitCodes,
   parseInteger,
@@ -90,7 +91,11 @@ export const command: Command<typeof flags> = {
     }
     const parsed = runArguments(values, terminal.env);
     const secret = await loadSharedSecret(parsed.secretFile, terminal.env);
-    const args = { ...parsed, secret: secret === undefined ? undefined : checkSecret(secret) };
+    const args = {
+      ...parsed,
+      dataDir: resolveDataLinks(parsed.dataDir),
+      secret: secret === undefined ? undefined : checkSecret(secret),
+    };
     const { join, nodeId } = args;
     if (join !== undefined) return runOne(args, () => runJoiningNode(args, join));
     if (args.newNodes !== null) {

@@ -1,6 +1,7 @@
 import { join } from "node:path";
 import { formatBytes } from "../../lib/bytes.js";
 import { getErrorMessage } from "../../lib/errors.js";
+import { resolveLinks } from "../../lib/links.js";
 import type { Logger } from "../../lib/logger.js";
 import { snapshotFits } from "../../raft/persister/diskReserve.js";
 import { nodeFs } from "../../lib/nodeFs.js";
@@ -46,9 +47,9 @@ export class BackupSchedule {
 
   constructor(config: BackupScheduleConfig) {
     this.#config = config;
-    this.#options = { ...nodeDefaults, ...config.options };
-    if (this.#options.backupDir !== "")
-      this.#timer = setInterval(() => this.#check(), checkIntervalMs).unref();
+    const { backupDir, ...others } = { ...nodeDefaults, ...config.options };
+    this.#options = { ...others, backupDir: backupDir && resolveLinks(backupDir) };
+    if (backupDir !== "") this.#timer = setInterval(() => this.#check(), checkIntervalMs).unref();
   }
 
   /** Aborts any backup in progress and removes its partial file. */

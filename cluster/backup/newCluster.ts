@@ -3,6 +3,7 @@
  * it, so the new cluster ID never has to be passed between machines.
  */
 import { noBytes, toHex } from "../../lib/bytes.js";
+import { resolveDataLinks } from "../../lib/links.js";
 import { checkStoreUser } from "../../lib/storeUser.js";
 import {
   decodeClusterId,
@@ -176,7 +177,7 @@ export async function createNodeDirectory(
  * @throws DataError if it holds a node; StorageError LOCKED if an embedded node is running in it.
  */
 export async function checkUnusedDataDir(dataDir: string): Promise<void> {
-  checkStoreUser(dataDir);
+  checkStoreUser(resolveDataLinks(dataDir));
   const names = await listIfExists(dataDir);
   for (const id of findNodeIds(names)) {
     const directory = path.join(dataDir, `node${id}`);

@@ -1,8 +1,9 @@
 import { once } from "node:events";
-import { readdirSync, symlinkSync } from "node:fs";
+import { readdirSync } from "node:fs";
 import path from "node:path";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { startReplica } from "../../embed/index.js";
+import { processWide } from "../../embed/processWide.js";
 import { LocalNode_Stub } from "../../proto/index.js";
 import { eventually } from "../support/eventually.js";
 import { closeAfterTest } from "../support/fixtures.js";
@@ -27,9 +28,9 @@ test.each(prefixes)("the owner and an attached node stop when %s is lost", async
     const dataDir = path.join(tempDir(), "data");
     const owner = await start({ dataDir });
     await owner.ready();
-    // With the same path, both calls would share one node.
-    symlinkSync(dataDir, `${dataDir}.link`);
-    const attached = await start({ dataDir: `${dataDir}.link` });
+    // Otherwise both calls would share one node.
+    processWide("nodes", () => new Map()).clear();
+    const attached = await start({ dataDir });
     expect(attached.role).toBe("attached");
     await attached.clerk.put("k", "v");
     await waitForMemberFile(dataDir);

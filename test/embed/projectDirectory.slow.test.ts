@@ -16,6 +16,8 @@ test.each([".next", ".nuxt", ".output", ".svelte-kit"])("nothing is stored in %s
     await expect(start({ dataDir: tempDir(), settings })).rejects.toThrow(problem);
   }
   expect(readdirSync(output)).toEqual([]);
+  symlinkSync(tempDir(), path.join(output, "data"));
+  await expect(start({ dataDir: path.join(output, "data") })).rejects.toThrow(`inside ${name}`);
 });
 
 test("git and nodemon see nothing in a data directory", async () => {

@@ -31,7 +31,7 @@ describe("launching all nodes of a config file", () => {
     const first = run(mainScript, "-n", "3", "-f", "nodes.conf");
     await first.prints("is the leader");
     expect(first.out).toMatch(/node 2 {2}127\.0\.0\.1:\d+ {2}pid \d+/);
-    expect(first.out).toContain("./data");
+    expect(first.out).toContain(path.join(dir, "data"));
     await eventually("the usage hints", async () => first.out.includes("put x 1"));
     expect(await clerk("put", "x", "1")).toMatchObject({ code: 0 });
     expect(await clerk("append", "x", "2")).toMatchObject({ code: 0 });

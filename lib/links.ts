@@ -1,0 +1,43 @@
+/**
+ * A deployment often links a directory of each release to shared data, and later deletes the release. A process therefore
+ * resolves such paths once, at its start. That is wrong for certificates, which are renewed by repointing a link.
+ */
+import { existsSync, readlinkSync, realpathSync } from "node:fs";
+import { basename, dirname, join, resolve } from "node:path";
+import { StorageError } from "./storageError.js";
+
+/** Returns the absolute path, with the symbolic links in its existing part resolved. */
+export function resolveLinks(path: string): string {
+  const absolute = resolve(path);
+  try {
+    return realpathSync(absolute);
+  } catch {
+    // Opening the path reports any problem other than its absence.
+    const parent = dirname(absolute);
+    return parent === absolute ? absolute : join(resolveLinks(parent), basename(absolute));
+  }
+}
+
+/**
+ * Like `resolveLinks`, but rejects a dangling link. Its target may be a volume that is not mounted yet, which must not
+ * be mistaken for an empty store.
+ * @throws StorageError UNUSABLE
+ */
+export function resolveDataLinks(dataDir: string): string {
+  const resolved = resolveLinks(dataDir);
+  for (let file = resolved; !existsSync(file) && file !== dirname(file); file = dirname(file)) {
+    const target = findLinkTarget(file);
+    if (target === undefined) continue;
+    const problem = `the symbolic link to ${target} is dangling: create or mount its target`;
+    throw new StorageError("UNUSABLE", problem, { file });
+  }
+  return resolved;
+}
+
+function findLinkTarget(file: string): string | undefined {
+  try {
+    return readlinkSync(file);
+  } catch {
+    return undefined;
+  }
+}
