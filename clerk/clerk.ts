@@ -1,7 +1,7 @@
 import { EventEmitter } from "node:events";
 import { existsSync } from "node:fs";
 import { MprpcConfig } from "../config/mprpcConfig.js";
-import { formatAddress, parseAddress } from "../lib/address.js";
+import { formatAddress, formatInvalidAddress, parseAddress } from "../lib/address.js";
 import { setAsyncDispose } from "../lib/asyncDispose.js";
 import { noBytes } from "../lib/bytes.js";
 import { isClusterId } from "../lib/clusterId.js";
@@ -410,10 +410,11 @@ function connectOverTcp(
  */
 export function listNodes(nodes: ClerkNodes): readonly ClerkNode[] {
   if (!nodes) throw invalidArgument("no nodes specified");
-  if (typeof nodes === "string")
-    return isConfigFile(nodes)
-      ? MprpcConfig.loadFile(nodes).nodes
-      : nodes.split(",").map(toClerkNode);
+  if (typeof nodes === "string") {
+    if (isConfigFile(nodes)) return MprpcConfig.loadFile(nodes).nodes;
+    // A password may contain a comma, and the error must not quote a part of it.
+    return (nodes.includes("@") ? [nodes] : nodes.split(",")).map(toClerkNode);
+  }
   const list = Array.isArray(nodes) ? nodes : unwrapNodes(nodes as { readonly nodes: Addresses });
   if (list.length === 0) throw invalidArgument("empty list of node addresses");
   return list.map(toClerkNode);
@@ -431,7 +432,8 @@ function getPinnedId(nodes: ClerkNodes, option?: string): string | undefined {
 }
 
 function isConfigFile(nodes: string): boolean {
-  return !nodes.split(",").some((address) => /:\d+\s*$/.test(address)) || existsSync(nodes);
+  // An address ends with a port. "user:password@host" is an address too, although an invalid one.
+  return !/:\d+\s*(,|$)|:[^\\]*@/.test(nodes) || existsSync(nodes);
 }
 
 function unwrapNodes(owner: { readonly nodes: Addresses }): Addresses {
@@ -448,12 +450,14 @@ function toClerkNode(address: ClerkNode | string): ClerkNode {
   if (typeof address !== "object" || address === null) {
     const parsed = typeof address === "string" ? parseAddress(address.trim()) : null;
     if (parsed !== null) return parsed;
-    throw invalidArgument(`invalid address ${formatValue(address)}: expected HOST:PORT`);
+    throw invalidArgument(`invalid address ${formatInvalidAddress(address)}: expected HOST:PORT`);
   }
   const { host, port } = address;
-  const hasHost = typeof host === "string" && host !== "";
+  const hasHost = typeof host === "string" && host !== "" && !host.includes("@");
   if (hasHost && Number.isInteger(port) && port > 0 && port < 65_536) return address;
-  throw invalidArgument(`invalid address ${host}:${formatValue(port)}`);
+  throw invalidArgument(
+    `invalid address: host ${formatInvalidAddress(host)}, port ${formatValue(port)}`,
+  );
 }
 
 function resolveClerkOptions(overrides: Overrides<ClerkOptions>): ClerkOptions {

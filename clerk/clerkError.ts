@@ -1,4 +1,4 @@
-import { formatValue, hideSecrets } from "../lib/errors.js";
+import { formatValue } from "../lib/errors.js";
 import { checkOptionNames } from "../lib/optionNames.js";
 
 /** Error codes of the Clerk, embedded nodes and replicas, with their message prefixes. The codes are stable. */
@@ -122,7 +122,7 @@ export function checkInteger(value: number, min: number, name: string): void {
 }
 
 export function invalidArgument(explanation: string): ClerkError {
-  return new ClerkError("INVALID_ARGUMENT", hideSecrets(explanation));
+  return new ClerkError("INVALID_ARGUMENT", explanation);
 }
 
 /** @throws ClerkError INVALID_ARGUMENT for an option that is not in `names`. */

@@ -1,5 +1,5 @@
 /** `clerk.members`: lists and changes cluster membership. */
-import { parseAddress } from "../lib/address.js";
+import { formatInvalidAddress, parseAddress } from "../lib/address.js";
 import type { OptionNames } from "../lib/optionNames.js";
 import { ClusterMethods, type mprpc } from "../proto/index.js";
 import { Outcome } from "../proto/keyValue.js";
@@ -201,5 +201,5 @@ function withoutLeader(lists: readonly MemberList[]): MemberList {
 
 function checkAddress(address: string): string {
   if (parseAddress(address) !== null) return address;
-  throw invalidArgument(`invalid address ${address}: expected HOST:PORT`);
+  throw invalidArgument(`invalid address ${formatInvalidAddress(address)}: expected HOST:PORT`);
 }

@@ -1,6 +1,6 @@
 /** `mprpc-raft call`: lists, describes and calls the services of a running server. */
 import type protobuf from "protobufjs";
-import { parseAddress } from "../lib/address.js";
+import { formatInvalidAddress, parseAddress } from "../lib/address.js";
 import { getErrorMessage } from "../lib/errors.js";
 import {
   printError,
@@ -251,7 +251,7 @@ async function openChannel(address: string, values: CallFlags): Promise<MprpcCha
   if (server !== null) return new MprpcChannel({ ...server, ...(tls && { tls }) });
   if (isDirectory(address)) return openLocalChannel(await findLocalRoute(address));
   throw new UsageError(
-    `invalid address ${address}: expected HOST:PORT, or the dataDir of an embedded node`,
+    `invalid address ${formatInvalidAddress(address)}: expected HOST:PORT, or the dataDir of an embedded node`,
   );
 }
 

@@ -6,7 +6,7 @@ import { join } from "node:path";
 import { MprpcConfig } from "../config/mprpcConfig.js";
 import { getKeyId } from "../rpc/tls/revokedKeys.js";
 import { parseNodeId } from "./server/serverCommand.js";
-import { parseHost } from "../lib/address.js";
+import { formatInvalidAddress, parseHost } from "../lib/address.js";
 import { exitCodes, UsageError, type Command, type Values } from "./commandLine.js";
 import { optionalImport } from "../lib/errors.js";
 import { splitAltNames, toIdentity } from "../rpc/peerIdentity.js";
@@ -169,7 +169,9 @@ async function issueNodes(context: CertContext): Promise<string> {
 async function issueNewNode({ directory, name, values }: CertContext): Promise<string> {
   const host = values.host === undefined ? undefined : parseHost(values.host);
   if (host === null)
-    throw new UsageError(`invalid --host ${values.host}: expected a hostname or IP address`);
+    throw new UsageError(
+      `invalid --host ${formatInvalidAddress(values.host)}: expected a hostname or IP address`,
+    );
   const issued = await issueNode(directory, getIdentityDirectory(directory, name), host);
   return `${issued}\nCopy it to the new machine, then run: npx mprpc-raft server --join HOST:PORT --certs ${name}\nFor an embedded node, pass the directory as the "certs" option`;
 }

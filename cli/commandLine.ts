@@ -5,7 +5,7 @@ import { isatty } from "node:tty";
 import { Command as Program, CommanderError, Option } from "commander";
 import { emptyBuffer } from "../lib/bytes.js";
 import { keepProcessAlive } from "../lib/environment.js";
-import { getErrorMessage, hideSecrets } from "../lib/errors.js";
+import { getErrorMessage } from "../lib/errors.js";
 import { escapeControls } from "../lib/escape.js";
 
 /** Exit codes, following sysexits.h where possible. `mprpc-raft call` adds one for each RPC status. */
@@ -168,7 +168,11 @@ export function parseCommandLine<T extends Flags>(
   } catch (error) {
     if (!(error instanceof CommanderError)) throw error;
     if (error.exitCode === 0) return { help };
-    if (error.code !== "commander.help") throw new UsageError(error.message.replace("error: ", ""));
+    // Omit the value of an unknown flag, such as --secret=VALUE.
+    const problem = error.message
+      .replace("error: ", "")
+      .replace(/^(unknown option '.*?)=.*'/s, "$1'");
+    if (error.code !== "commander.help") throw new UsageError(problem);
     throw new UsageError(`expected one of ${Object.keys(command.subcommands ?? {}).join(", ")}`);
   }
 }
@@ -207,7 +211,7 @@ function unwrap(text: string): string {
 
 /** Writes `message` to stderr as a single line, with control characters escaped. */
 export function printError(terminal: Pick<Terminal, "writeErr">, message: string): void {
-  terminal.writeErr(`mprpc-raft: ${escapeControls(hideSecrets(unwrap(message)))}\n`);
+  terminal.writeErr(`mprpc-raft: ${escapeControls(unwrap(message))}\n`);
 }
 
 /** Runs a command on the process's standard streams, then exits. */

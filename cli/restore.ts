@@ -16,7 +16,13 @@ import { MprpcConfig } from "../config/index.js";
 import { kvFormat } from "../kvserver/backup/kvFormat.js";
 import { resolveDataDir } from "./server/serverCommand.js";
 import { readSettings } from "../kvserver/settings.js";
-import { canonicalAddress, parseAddress, wildcardHosts, isLoopbackHost } from "../lib/address.js";
+import {
+  canonicalAddress,
+  formatInvalidAddress,
+  isLoopbackHost,
+  parseAddress,
+  wildcardHosts,
+} from "../lib/address.js";
 import { exitCodes, UsageError, type Command } from "./commandLine.js";
 import { createDataContext, getExitCode } from "./data.js";
 import { chooseCompatibility } from "../kvserver/cpp/compatibility.js";
@@ -150,7 +156,9 @@ function parsePeers(list: string): string[] {
   const peers = list.split(",").map((text) => {
     const address = parseAddress(text.trim());
     if (address === null || wildcardHosts.includes(address.host))
-      throw new UsageError(`--peers: expected a reachable HOST:PORT, not "${text}"`);
+      throw new UsageError(
+        `--peers: expected a reachable HOST:PORT, not ${formatInvalidAddress(list)}`,
+      );
     return canonicalAddress(address.host, address.port);
   });
   return [...new Set(peers)].sort();

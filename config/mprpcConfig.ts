@@ -137,13 +137,14 @@ function parseLine(
   const text = stripComment(content);
   if (text === "") return null;
   const split = text.indexOf("=");
-  // These errors don't quote the line, because the file may hold a secret. A base64 secret can end with "=", and then
-  // looks like a key.
-  if (split < 0) throw new ConfigError(fileName, line, "expected key=value");
+  // These errors don't quote the line, because the file may hold a secret. A base64 secret can end with "=" or "==",
+  // and then looks like a key. So does a URL with a password and a query.
+  if (!/^[^@=]*=/.test(text)) throw new ConfigError(fileName, line, "expected key=value");
   const key = text.slice(0, split).trim();
   const value = text.slice(split + 1).trim();
   if (key === "") throw new ConfigError(fileName, line, 'missing key before "="');
-  if (value === "") throw new ConfigError(fileName, line, 'missing value after "="');
+  if (value === "" || value === "=")
+    throw new ConfigError(fileName, line, 'missing value after "="');
   return { key, value };
 }
 
@@ -202,12 +203,12 @@ function readNode(fileName: string, id: number, position: number, keys: NodeKeys
   }
   const host = parseHost(keys.ip.value);
   if (host === null) {
-    const problem = `node${id}ip must be an IP address or a host name, not ${clip(keys.ip.value)}`;
+    const problem = `node${id}ip must be an IP address or a host name`;
     throw new ConfigError(fileName, keys.ip.line, problem);
   }
   const port = parsePort(keys.port.value);
   if (port === null) {
-    const problem = `node${id}port must be a number from 1 to 65535, not ${clip(keys.port.value)}`;
+    const problem = `node${id}port must be a number from 1 to 65535`;
     throw new ConfigError(fileName, keys.port.line, problem);
   }
   return { id, host, port, line: keys.port.line };
@@ -242,9 +243,4 @@ function describeReadError(error: unknown): string {
   if (code === "EACCES") return "permission denied";
   if (code === "EISDIR") return "is a directory, expected a config file";
   return `can't be read: ${getErrorMessage(error)}`;
-}
-
-/** Quotes and truncates `text` for an error message, escaping control characters. */
-function clip(text: string): string {
-  return JSON.stringify(text.length <= 60 ? text : `${text.slice(0, 57)}...`);
 }

@@ -1,9 +1,14 @@
 import type { Overrides } from "../clerk/index.js";
 import path from "node:path";
 import { findNodeIds } from "../cluster/nodeDirectories.js";
-import { canonicalAddress, parseAddress, wildcardHosts } from "../lib/address.js";
+import {
+  canonicalAddress,
+  formatInvalidAddress,
+  parseAddress,
+  wildcardHosts,
+} from "../lib/address.js";
 import { ConfigError } from "../lib/configError.js";
-import { formatValue, getErrorCode } from "../lib/errors.js";
+import { formatNonObject, formatValue, getErrorCode } from "../lib/errors.js";
 import { resolveDataLinks, resolveLinks } from "../lib/links.js";
 import type { Logger } from "../lib/logger.js";
 import { checkOptionNames, type OptionNames } from "../lib/optionNames.js";
@@ -95,6 +100,8 @@ export function resolveOptions(options: EmbedOptions<object>): WorkerOptions {
   const levels = ["debug", "info", "warn", "error"] as const;
   if (log !== undefined && levels.some((level) => typeof log?.[level] !== "function"))
     throw new ConfigError("log", 0, `expected an object with the methods ${levels.join(", ")}`);
+  if (typeof settings !== "object" || settings === null)
+    throw new ConfigError("settings", 0, `expected an object, not ${formatNonObject(settings)}`);
   const entries = Object.entries(settings).filter(([, value]) => value !== undefined);
   if ("backupDir" in settings && settings.backupDir)
     entries.push(["backupDir", resolveLinks(resolveDurablePath("backupDir", settings.backupDir))]);
@@ -154,7 +161,11 @@ function resolveNetwork(options: EmbedOptions<object>): NetworkOptions | null {
     throw new ConfigError("peers", 0, problem);
   }
   if (!Array.isArray(peers) || peers.length === 0)
-    throw new ConfigError("peers", 0, `expected an array of addresses, not ${formatValue(peers)}`);
+    throw new ConfigError(
+      "peers",
+      0,
+      `expected an array of addresses, not ${formatNonObject(peers)}`,
+    );
   const all = new Set(peers.map((peer: string) => normalize("peers", peer)));
   return {
     address,
@@ -166,7 +177,7 @@ function resolveNetwork(options: EmbedOptions<object>): NetworkOptions | null {
 function parse(option: string, text: unknown): ServerAddress {
   const address = typeof text === "string" ? parseAddress(text.trim()) : null;
   if (address !== null) return address;
-  throw new ConfigError(option, 0, `expected HOST:PORT, not ${formatValue(text)}`);
+  throw new ConfigError(option, 0, `expected HOST:PORT, not ${formatInvalidAddress(text)}`);
 }
 
 function normalize(option: string, text: unknown): string {

@@ -1,5 +1,6 @@
 import { BlockList, isIP, isIPv4, isIPv6 } from "node:net";
 import { networkInterfaces } from "node:os";
+import { formatValue } from "./errors.js";
 
 /** Wildcard addresses: valid for listening, but not for connecting from another machine. */
 export const wildcardHosts = ["0.0.0.0", "::"];
@@ -54,6 +55,11 @@ export function parseSubnets(text: string): ((address: string) => boolean) | nul
 /** `host:port`, with brackets around an IPv6 address. */
 export function formatAddress(host: string, port: number): string {
   return isIPv6(host) ? `[${host}]:${port}` : `${host}:${port}`;
+}
+
+/** Quotes an invalid address for an error message, unless it may contain a password, as in `user:password@host`. */
+export function formatInvalidAddress(text: unknown): string {
+  return String(text).includes("@") ? '(hidden, because it contains "@")' : formatValue(text);
 }
 
 /** Normalizes an address, so that equivalent spellings compare equal. */

@@ -1,5 +1,3 @@
-import { hideSecrets } from "./errors.js";
-
 /**
  * An invalid config file or setting. The message starts with the location (`nodes.conf:7: ...`) and
  * explains how to fix the error.
@@ -16,8 +14,8 @@ export class ConfigError extends Error {
 
   /** @internal */
   constructor(source: string, line: number, problem: string, options?: ErrorOptions) {
-    super(hideSecrets(`${line > 0 ? `${source}:${line}` : source}: ${problem}`), options);
-    this.source = hideSecrets(source);
+    super(`${line > 0 ? `${source}:${line}` : source}: ${problem}`, options);
+    this.source = source;
     this.line = line;
   }
 }

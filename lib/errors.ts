@@ -16,23 +16,12 @@ export function getErrorMessage(thrown: unknown): string {
 
 /** Formats a value for an error message, quoting strings to distinguish "5" from 5. */
 export function formatValue(value: unknown): string {
-  return typeof value === "string" ? hideSecrets(JSON.stringify(value)) : String(value);
+  return typeof value === "string" ? JSON.stringify(value) : String(value);
 }
 
-/**
- * The shortest secrets look like the ID of a cluster or a certificate, which messages must show. So this matches only
- * where a message repeats its input: at the start, or after a quote, a slash or `--flag=`.
- */
-const shortSecret = /(?<=^|["'/]|--[a-z-]{1,32}=)[\da-f]{32}(?![\w+-])/gi;
-
-/** Hides what looks like a misplaced secret: at least 32 hex digits, or base64 with more capitals than a path. */
-export function hideSecrets(text: string): string {
-  return text.replace(shortSecret, "<possible secret>").replaceAll(/[\w+/-]{32,}/g, (word) => {
-    // Capitals that begin a word, as in /Users/Ada, don't count.
-    const capitals = word.match(/[A-Z](?![a-z]{2})/g) ?? [];
-    const isBase64 = /[a-z]/.test(word) && capitals.length > 6;
-    return isBase64 ? "<possible secret>" : word.replace(/[\da-f]{33,}/gi, "<possible secret>");
-  });
+/** Like `formatValue`, for a value in place of an object. A string there is often a secret, so it is not shown. */
+export function formatNonObject(value: unknown): string {
+  return typeof value === "string" ? "a string" : formatValue(value);
 }
 
 /** Wraps a thrown value in an Error unless it already is one. */

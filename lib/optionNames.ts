@@ -1,4 +1,4 @@
-import { formatValue } from "./errors.js";
+import { formatNonObject, formatValue } from "./errors.js";
 
 /** Lists every key of `Options`, so the compiler reports a missing one. Flags are marked "boolean". */
 export type OptionNames<Options> = {
@@ -26,9 +26,7 @@ export function checkOptionNames(
 ): void {
   if (options === undefined) return;
   if (typeof options !== "object" || options === null)
-    throw toError(
-      `${owner} options must be an object, not ${typeof options === "string" ? "a string" : formatValue(options)}`,
-    );
+    throw toError(`${owner} options must be an object, not ${formatNonObject(options)}`);
   for (const name in options) {
     if (!Object.hasOwn(names, name))
       throw toError(`${owner} has no option "${name}"; ${suggest(name, Object.keys(names))}`);

@@ -1,5 +1,10 @@
 /** The `mprpc-raft server` flags for joining a cluster. */
-import { wildcardHosts, formatAddress, parseAddress } from "../../lib/address.js";
+import {
+  formatAddress,
+  formatInvalidAddress,
+  parseAddress,
+  wildcardHosts,
+} from "../../lib/address.js";
 import { parseInteger, UsageError, type Values } from "../commandLine.js";
 import type { ServerAddress } from "../../rpc/index.js";
 import type { JoinOptions } from "../../cluster/node/join.js";
@@ -70,6 +75,6 @@ export function parseAddressList(flag: string, text = ""): ServerAddress[] {
     .map((part) => {
       const address = parseAddress(part.trim());
       if (address !== null) return address;
-      throw new UsageError(`${flag} expects HOST:PORT, not ${JSON.stringify(part)}`);
+      throw new UsageError(`${flag} expects HOST:PORT, not ${formatInvalidAddress(text)}`);
     });
 }

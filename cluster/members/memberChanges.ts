@@ -1,4 +1,4 @@
-import { wildcardHosts, parseAddress } from "../../lib/address.js";
+import { formatInvalidAddress, parseAddress, wildcardHosts } from "../../lib/address.js";
 import type { Member, Members } from "../../raft/core/index.js";
 import { RpcError, RpcStatus } from "../../rpc/status.js";
 import { preconditionError } from "../requestError.js";
@@ -145,7 +145,9 @@ function checkAddresses(addresses: readonly string[]): void {
   for (const address of addresses) {
     const host = parseAddress(address)?.host;
     if (host === undefined)
-      throw preconditionError(`invalid address ${JSON.stringify(address)}: expected HOST:PORT`);
+      throw preconditionError(
+        `invalid address ${formatInvalidAddress(address)}: expected HOST:PORT`,
+      );
     if (wildcardHosts.includes(host))
       throw preconditionError(`other nodes can't connect to ${address}: use a routable address`);
   }

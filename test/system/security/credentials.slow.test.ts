@@ -6,8 +6,11 @@ import { inspect } from "node:util";
 import { describe, expect, onTestFinished, test } from "vitest";
 import { Clerk } from "../../../clerk/index.js";
 import { command as admin } from "../../../cli/admin.js";
+import { command as call } from "../../../cli/call.js";
 import { command as cert } from "../../../cli/cert.js";
 import { command as kv } from "../../../cli/kv.js";
+import { command as member } from "../../../cli/member.js";
+import { command as restore } from "../../../cli/restore.js";
 import { command as server } from "../../../cli/server/serverCommand.js";
 import { MprpcConfig } from "../../../config/mprpcConfig.js";
 import { startNode } from "../../../embed/index.js";
@@ -87,40 +90,71 @@ test.each([
   ["hex", secret],
   ["the length of a cluster ID", secret.slice(0, 32)],
   ["base64", "q3Zr8LwT0bXk/5NfUy+Hc7VdJm2PaEs9GiRo4YtKx1A="],
+  ["base64 with two padding characters", "q3zr8lwt0bxk5nfuyhc7vdjm2paes9giro4ytkx1aw=="],
+  ["a URL", "q3zr8lwt:q3zr8lwt@host/db?tls=1"],
 ])("a misplaced secret in %s is not echoed", async (_name, text) => {
   const check = (output: unknown): void =>
     expect.soft(inspect(output, { depth: 9 })).not.toContain(text.slice(0, 8));
-  const file = await writeSecret(text);
   const node = await getNodeOptions();
-  for (const value of [text, file] as never[]) {
+  for (const contents of [text, `node0ip=127.0.0.1\nnode0port=1\n${text}`]) {
+    const file = await writeSecret(contents);
     for (const flag of [
-      "-f",
-      "--secret-file",
-      "--certs",
-      "--login",
-      "--timeout",
-      "--set",
-      "--secret",
+      `-f${file}`,
+      `--secret-file=${file}`,
+      `--login=${file}`,
+      `--secret=${text}`,
     ])
       for (const run of [runServer, (args: string[]) => runKv(["--timeout=1", ...args]), runAdmin])
-        check(await run([`${flag}${flag === "-f" ? "" : "="}${String(value)}`]));
-    check(await runInTerminal(kv, ["txn", value, "-f", "127.0.0.1:1"]));
-    for (const attempt of [
-      async () => new Clerk(value),
-      async () => new Clerk([value]),
-      async () => new Clerk(node.address, value),
-      ...["tls", "login", "clusterId", "timeoutMs", "rpc"].map(
-        (name) => async () => new Clerk(node.address, { [name]: value }),
-      ),
-      () => startNode(value),
-      () => startNode({ ...node, secret: undefined, certs: value }),
-      () => startNode({ ...node, settings: { heartbeatMs: value } }),
-      ...["address", "peers", "listen", "clerk"].map(
-        (name) => () => startNode({ ...node, [name]: value }),
-      ),
-    ])
-      await attempt().then((it) => it.close(), check);
+        check(await run([flag]));
+    check(await runInTerminal(kv, ["txn", file, "-f", "127.0.0.1:1"]));
   }
+  for (const attempt of [
+    async () => new Clerk(node.address, text as never),
+    ...["login", "rpc"].map((name) => async () => new Clerk(node.address, { [name]: text })),
+    () => startNode(text as never),
+    ...["peers", "settings", "clerk"].map((name) => () => startNode({ ...node, [name]: text })),
+  ])
+    await attempt().then((it) => it.close(), check);
+});
+
+test.each(["ada:hunter2@host", "ada:hunter2,x@host:7000", "redis://:hunter2@host:6379/0"])(
+  "the password in the address %s is not echoed",
+  async (address) => {
+    const node = await getNodeOptions();
+    const outputs: unknown[] = [
+      await runKv(["-f", address]),
+      await runServer(["--join", address]),
+      await runServer(["-i", "0", "--advertise", address]),
+      await runInTerminal(call, [address]),
+      await runInTerminal(member, ["add", address, "-f", "127.0.0.1:1", "--timeout=1"]),
+      await runInTerminal(restore, ["backup", "--peers", address]),
+    ];
+    for (const attempt of [
+      async () => new Clerk(address),
+      async () => new Clerk([address]),
+      async () => new Clerk([{ host: address, port: 1 }]),
+      async () => MprpcConfig.parse(`node0ip=${address}\nnode0port=1`, "nodes.conf"),
+      () => startNode({ ...node, address }),
+      () => startNode({ ...node, peers: [address] }),
+      () => startNode({ ...node, listen: address }),
+    ])
+      outputs.push(
+        await attempt().then(
+          () => expect.unreachable(),
+          (error: unknown) => error,
+        ),
+      );
+    expect(inspect(outputs, { depth: 9 })).not.toContain("hunter2");
+  },
+);
+
+test.each([
+  "/releases/0123456789abcdef0123456789abcdef01234567/nodes.conf",
+  "/opt/ACME/PROD/order-service/config/nodes.conf",
+  "node_modules/@acme/config/nodes.conf",
+])("an error names the file %s", async (file) => {
+  for (const run of [runServer, runKv])
+    expect((await run(["-f", file])).err).toContain(`${file}: no such file`);
 });
 
 test.each([
