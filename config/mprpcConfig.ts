@@ -1,5 +1,11 @@
 import { readFileSync, statSync } from "node:fs";
-import { canonicalAddress, wildcardHosts, parseHost, parsePort } from "../lib/address.js";
+import {
+  canonicalAddress,
+  formatInvalidAddress,
+  parseHost,
+  parsePort,
+  wildcardHosts,
+} from "../lib/address.js";
 import { stripComment } from "../lib/comments.js";
 import { ConfigError } from "../lib/configError.js";
 import { getErrorCode, getErrorMessage } from "../lib/errors.js";
@@ -203,12 +209,12 @@ function readNode(fileName: string, id: number, position: number, keys: NodeKeys
   }
   const host = parseHost(keys.ip.value);
   if (host === null) {
-    const problem = `node${id}ip must be an IP address or a host name`;
+    const problem = `node${id}ip must be an IP address or a host name, not ${clip(keys.ip.value)}`;
     throw new ConfigError(fileName, keys.ip.line, problem);
   }
   const port = parsePort(keys.port.value);
   if (port === null) {
-    const problem = `node${id}port must be a number from 1 to 65535`;
+    const problem = `node${id}port must be a number from 1 to 65535, not ${clip(keys.port.value)}`;
     throw new ConfigError(fileName, keys.port.line, problem);
   }
   return { id, host, port, line: keys.port.line };
@@ -243,4 +249,10 @@ function describeReadError(error: unknown): string {
   if (code === "EACCES") return "permission denied";
   if (code === "EISDIR") return "is a directory, expected a config file";
   return `can't be read: ${getErrorMessage(error)}`;
+}
+
+/** Quotes and truncates a part of an address for an error message. */
+function clip(text: string): string {
+  const quoted = formatInvalidAddress(text);
+  return quoted.length <= 60 ? quoted : `${quoted.slice(0, 56)}..."`;
 }
