@@ -1,14 +1,25 @@
 /** A node's settings: the option tables of all layers, and the constraints between them. */
 import type { Conflict, SettingValues } from "../config/settings.js";
-import type { Option, OptionTable } from "../lib/options.js";
-import { raftDefaults, raftTable } from "../raft/options.js";
+import { getDefaults, type Option, type OptionTable } from "../lib/options.js";
+import { raftTable } from "../raft/options.js";
 import { storageDefaults, storageTable } from "../raft/persister/options.js";
 import { rpcDefaults, rpcTable } from "../rpc/options.js";
 import { nodeTable, replicaTable } from "./options.js";
 
+/**
+ * A node defaults to etcd's election timeout. Small cloud instances stall for longer than the timeout of the bare
+ * `Raft` class. A leader that crashes or stops is replaced without waiting for it.
+ */
+const nodeRaftTable: typeof raftTable = {
+  ...raftTable,
+  minElectionTimeoutMs: { ...raftTable.minElectionTimeoutMs, default: 1_000 },
+  maxElectionTimeoutMs: { ...raftTable.maxElectionTimeoutMs, default: 2_000 },
+};
+export const nodeRaftDefaults = getDefaults(nodeRaftTable);
+
 export const nodeTables = {
   rpc: rpcTable,
-  raft: raftTable,
+  raft: nodeRaftTable,
   storage: storageTable,
   replica: replicaTable,
   node: nodeTable,
@@ -30,7 +41,11 @@ export type SettingsOf<
 const overheadBytes = 512;
 
 /** @param minPayloadBytes what a request must be able to hold. */
-export function findConflict(settings: NodeSettings, minPayloadBytes = 0): Conflict | undefined {
+export function findConflict(
+  settings: NodeSettings,
+  minPayloadBytes = 0,
+  raftDefaults = nodeRaftDefaults,
+): Conflict | undefined {
   const {
     heartbeatMs,
     minElectionTimeoutMs: min,

@@ -5,13 +5,14 @@ import { kvDefaults, kvNodeTable, kvTable, type KvNodeOptions } from "./options.
 import { chooseCompatibility } from "./cpp/compatibility.js";
 
 export const kvTables = { ...nodeTables, replica: kvTable, node: kvNodeTable };
-const schema = new SettingsSchema(
-  kvTables,
-  (values) =>
-    findConflict(values, kvDefaults.maxKeyBytes) ??
-    chooseCompatibility(values.replica).findConflict(values.raft) ??
-    findEtcdConflict(values.node),
-);
+const schema = new SettingsSchema(kvTables, (values) => {
+  const compatibility = chooseCompatibility(values.replica);
+  return (
+    findConflict(values, kvDefaults.maxKeyBytes, compatibility.raftDefaults) ??
+    compatibility.findConflict(values.raft) ??
+    findEtcdConflict(values.node)
+  );
+});
 
 function findEtcdConflict(node: Partial<KvNodeOptions>): Conflict | undefined {
   const { etcdCertFile, etcdKeyFile, etcdTrustedCaFile } = node;

@@ -8,7 +8,7 @@ export const raftTable = {
     300,
     2,
     600_000,
-    "Lower bound of the randomized election timeout, after which a follower without a leader starts an election. Must be more than twice heartbeatMs.",
+    "Lower bound of the randomized election timeout, after which a follower without a leader starts an election. Must be more than twice heartbeatMs. With commandCodec=boost, the bounds default to 300 and 500.",
   ),
   maxElectionTimeoutMs: integer(500, 3, 600_000, "Upper bound of the randomized election timeout."),
   /** Maximum entries per AppendEntries request. @internal */

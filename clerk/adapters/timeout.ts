@@ -1,6 +1,6 @@
 import { checkInteger } from "../clerkError.js";
 
-/** Long enough for one attempt at a leader that has hung (2 s), an election, and a retry. */
+/** Long enough for the election timeout after a leader has hung (up to 2 s), the election, and a retry. */
 const defaultTimeoutMs = 4_000;
 
 /**

@@ -180,7 +180,7 @@ export class ClusterNode<Server extends ReplicaServer = ReplicaServer> {
     this.readiness = new Readiness(this.server);
     this.#health = setup.mode.createHealthService(this.readiness);
     const appendEntries = newAppendEntriesMethod();
-    this.#peerOptions = { rpc: settings.rpc, raft: settings.raft, appendEntries, log };
+    this.#peerOptions = { rpc: settings.rpc, raft: this.raft.options, appendEntries, log };
     this.#peers = this.#createPeers(bootstrap, storage);
   }
 
@@ -218,11 +218,11 @@ export class ClusterNode<Server extends ReplicaServer = ReplicaServer> {
     const { config, environment, mode } = this.#setup;
     const raft = new Raft({
       environment,
-      options: config.settings.raft,
       log: config.log,
       members: initialMembers,
       connect: (member) => this.#peers.connect(member.id),
       ...mode.raftConfig,
+      options: { ...mode.raftConfig.options, ...config.settings.raft },
     });
     raft.onFailure = (error) => this.#fail(error);
     return raft;

@@ -7,6 +7,7 @@ import { type PeerOptions, RaftService } from "../../raft/raftRpcUtil/index.js";
 import type { Peers } from "../identity/peers.js";
 import type { RpcOptions } from "../../rpc/options.js";
 import type { HealthService } from "../../rpc/services/index.js";
+import { nodeRaftDefaults } from "../settings.js";
 import { nativeDirectoryRules, type DirectoryRules } from "./nodeStorage.js";
 import { NodeHealth, type Readiness } from "./readiness.js";
 
@@ -18,6 +19,7 @@ export interface PeerMode {
   /** A node that allows C++ peers has no cluster ID, membership changes, scheduled backups or HTTP ports. */
   readonly allowsCppNodes: boolean;
   readonly directoryRules: DirectoryRules;
+  /** Settings override its `options`. */
   readonly raftConfig: RaftConfig;
   /** Defaults for the node's port. Settings override them. */
   readonly rpcOptions: Partial<RpcOptions>;
@@ -29,7 +31,7 @@ export interface PeerMode {
 export const nativePeerMode: PeerMode = {
   allowsCppNodes: false,
   directoryRules: nativeDirectoryRules,
-  raftConfig: { knownVersion },
+  raftConfig: { options: nodeRaftDefaults, knownVersion },
   rpcOptions: {},
   createRaftService: (raft, log) => new RaftService(raft, log),
   createHealthService: (readiness) => new NodeHealth(readiness),

@@ -54,7 +54,7 @@ export class Readiness {
 
   async #catchUp(): Promise<boolean> {
     const { raft, environment } = this.#server;
-    const timeoutMs = Math.max(maxLagMs, 2 * raft.options.maxElectionTimeoutMs);
+    const timeoutMs = Math.max(maxLagMs, 2 * raft.options.minElectionTimeoutMs);
     const barrier = this.#passBarrier().finally(() => (this.#hasCaughtUp = undefined));
     return new Promise((resolve) => {
       const cancel = environment.setTimer(timeoutMs, () => resolve(false));

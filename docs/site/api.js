@@ -3,6 +3,7 @@ import * as fs from "node:fs";
 import path from "node:path";
 import { Application, Comment, Converter, ReflectionKind } from "typedoc";
 import { clerkDefaults } from "../../dist/clerk/options.js";
+import { nodeTables } from "../../dist/cluster/settings.js";
 import { kvNodeTable, kvTable } from "../../dist/kvserver/options.js";
 import { raftTable } from "../../dist/raft/options.js";
 import { storageTable } from "../../dist/raft/persister/options.js";
@@ -20,7 +21,7 @@ const entryPoints = new Map(
 const isClerk = (file) => Number(entryPoints.get(file).endsWith("/clerk"));
 
 const tables = { clerkDefaults, raftTable, rpcTable, storageTable };
-const settings = { ...rpcTable, ...raftTable, ...storageTable, ...kvTable, ...kvNodeTable };
+const settings = { ...rpcTable, ...nodeTables.raft, ...storageTable, ...kvTable, ...kvNodeTable };
 const isSetting = ({ parent }) => ["StoreSettings", "ReplicaSettings"].includes(parent?.name);
 
 /** Validates the docstrings and writes the reference to `directory` as Markdown. Returns null if they have errors. */

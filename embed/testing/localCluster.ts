@@ -20,7 +20,7 @@ export interface TestClusterOptions {
   readonly nodes?: number;
   /**
    * Node settings, such as `{ minElectionTimeoutMs: 100, maxElectionTimeoutMs: 200 }`. See `npx mprpc-raft docs reference/settings` for
-   * the full list.
+   * the full list. The election timeout defaults to 300 to 500 ms here.
    */
   readonly settings?: Readonly<Record<string, string | number>>;
   /** Receives the nodes' log output. Default: nothing is logged. */
@@ -29,9 +29,15 @@ export interface TestClusterOptions {
 
 /**
  * WAL segments are small because each node zero-fills two at startup. The disk reserve is disabled so that tests still
- * run on a nearly full disk.
+ * run on a nearly full disk. Election timeouts are short, so that tests of partitions are quick.
  */
-export const defaultSettings = { segmentBytes: 1024 * 1024, diskReserveBytes: 0, adminPort: 0 };
+export const defaultSettings = {
+  segmentBytes: 1024 * 1024,
+  diskReserveBytes: 0,
+  adminPort: 0,
+  minElectionTimeoutMs: 300,
+  maxElectionTimeoutMs: 500,
+};
 
 export interface SharedNodeOptions<Settings> {
   readonly config: MprpcConfig;

@@ -2,6 +2,7 @@
 import { cppDirectoryRules } from "../../cluster/node/cpp/fixedMembership.js";
 import type { PeerModeConfig } from "../../cluster/node/application.js";
 import { nativePeerMode, type PeerMode } from "../../cluster/node/peerMode.js";
+import { nodeRaftDefaults } from "../../cluster/settings.js";
 import type { Conflict } from "../../config/settings.js";
 import { KiB, MiB } from "../../lib/bytes.js";
 import { ConfigError } from "../../lib/configError.js";
@@ -15,6 +16,7 @@ import { mixedNoop, type OpRules } from "../state/cpp/opEntries.js";
 export interface Compatibility extends OpRules {
   /** Overrides of `kvDefaults`. */
   readonly defaults: Partial<KvOptions>;
+  readonly raftDefaults: RaftOptions;
   findConflict(raft: Partial<RaftOptions>): Conflict | undefined;
   /** @throws ConfigError if the feature is not available in this mode. */
   assertSupported(feature: keyof typeof nativeFeatures): void;
@@ -28,6 +30,7 @@ export function chooseCompatibility({ commandCodec }: Partial<KvOptions>): Compa
 const native: Compatibility = {
   allowsCppNodes: false,
   defaults: {},
+  raftDefaults: nodeRaftDefaults,
   findConflict: () => undefined,
   assertSupported() {},
   encodeOp: (op) => encodeBoostOp(op, { maxBytes: Infinity }),
@@ -56,6 +59,7 @@ const withCppNodes: Compatibility = {
   allowsCppNodes: true,
   // C++ nodes can't install snapshots, so they need the whole log.
   defaults: { snapshotLogBytes: -1 },
+  raftDefaults,
 
   findConflict({ heartbeatMs = raftDefaults.heartbeatMs, readMode = raftDefaults.readMode }) {
     if (heartbeatMs > maxHeartbeatMs)
@@ -98,7 +102,7 @@ const withCppNodes: Compatibility = {
     return {
       allowsCppNodes: true,
       directoryRules: cppDirectoryRules,
-      raftConfig: { noop: mixedNoop, peerPolicy: cluster.policy },
+      raftConfig: { options: raftDefaults, noop: mixedNoop, peerPolicy: cluster.policy },
       rpcOptions: {
         maxRequestBytes,
         maxRequestFields: 1_000_000,

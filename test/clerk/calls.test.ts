@@ -346,8 +346,8 @@ describe("the node addresses", () => {
   it("must not be empty, and each must have a port", () => {
     expect(() => new Clerk([])).toThrow(/empty/);
     expect(() => new Clerk([{ host: "h", port: 0 }])).toThrow(/"h", port 0/);
-    expect(() => new Clerk([{ host: "h", port: 65_536 }])).toThrow(/h:65536/);
-    expect(() => new Clerk([{ host: "h", port: "7788" as never }])).toThrow(/h:"7788"/);
+    expect(() => new Clerk([{ host: "h", port: 65_536 }])).toThrow(/"h", port 65536/);
+    expect(() => new Clerk([{ host: "h", port: "7788" as never }])).toThrow(/"h", port "7788"/);
     // For example, process.env.KV_NODES when it is unset.
     expect(() => new Clerk(undefined as never)).toThrow("no nodes specified");
   });

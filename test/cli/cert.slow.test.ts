@@ -37,7 +37,7 @@ describe("mprpc-raft cert", () => {
   });
 
   it("backdates client certificates, for nodes whose clocks are behind", async () => {
-    await cert("init", directory, "-f", configFile);
+    await cert("init", directory);
     await cert("client", directory, "ada");
     const { validFrom } = new X509Certificate(read("ada", "tls.crt"));
     expect(Date.parse(validFrom)).toBeLessThan(Date.now() - 3_600_000);

@@ -88,7 +88,7 @@ describe("settings", () => {
     ["snapshotLogBytes=-2", "it must be an integer from 1 to 1099511627776, or -1"],
     ["commandCodec=json", 'commandCodec is "json"; it must be one of compact, boost'],
     ["minElectionTimeoutMs=50", "nodes.conf:3: minElectionTimeoutMs (50) must be more than twice"],
-    ["heartbeatMs=150", "nodes.conf:3: minElectionTimeoutMs (300) must be more than twice"],
+    ["heartbeatMs=500", "nodes.conf:3: minElectionTimeoutMs (1000) must be more than twice"],
     ["maxElectionTimeoutMs=300", "nodes.conf:3: maxElectionTimeoutMs (300) must be more than"],
     ["maxRequestBytes=60000", "nodes.conf:3: maxRequestBytes (60000) must be from 66048"],
     ["maxRequestBytes=33554432", "maxRequestBytes (33554432) must be from 66048"],
@@ -120,4 +120,11 @@ describe("settings", () => {
       "--set: unknown setting colour",
     );
   });
+});
+
+test("the election timeout defaults to etcd's, except with C++ nodes", () => {
+  const text = "node0ip=127.0.0.1\nnode0port=1\nmaxElectionTimeoutMs=200\n";
+  const check = (line: string) => () => readSettings(MprpcConfig.parse(text + line, "nodes.conf"));
+  expect(check("")).toThrow("minElectionTimeoutMs (1000)");
+  expect(check("commandCodec=boost")).toThrow("minElectionTimeoutMs (300)");
 });

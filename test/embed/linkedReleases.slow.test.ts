@@ -33,7 +33,7 @@ test.each([".", "new/store"])("a store at %s outlasts the links to it", async (n
   owner.child.kill("SIGKILL");
   await owner.exitCode;
   expect(await clerk.add("n", 1)).toBe(2);
-  await eventually(() => expect(existsSync(path.join(shared, "backups"))).toBe(true));
+  await eventually("a backup", async () => existsSync(path.join(shared, "backups")));
   expect(readdirSync(other)).toEqual([]);
 });
 

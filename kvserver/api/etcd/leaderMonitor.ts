@@ -4,8 +4,8 @@ import type { Raft } from "../../../raft/raft.js";
 import type { RpcError } from "../../../rpc/status.js";
 import { etcdError } from "./etcdErrors.js";
 
-/** etcd cancels streams after three election timeouts without a leader, which is 3 s with its defaults. */
-const graceElections = 3;
+/** etcd cancels streams after 3 s without a leader, which is 1.5 times its longest election timeout. */
+const graceElections = 1.5;
 const minGraceMs = 3_000;
 /** Polling intervals without and with waiting calls. */
 const slowPollMs = 100;

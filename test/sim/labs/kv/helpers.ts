@@ -40,7 +40,7 @@ export function createServers(seed: number, options: ScenarioOptions): ServerClu
     nodes: 3,
     oldVersionNodes: 0,
     raft: {
-      readMode: "readIndex",
+      ...raftDefaults,
       maxLeaseClockDriftPpm: tightBoundPpm(maxClockDrift),
       // Shorter than the defaults, because lost messages are detected only by timeout here.
       snapshotChunkTimeoutMs: 300,
