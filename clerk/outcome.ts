@@ -1,4 +1,4 @@
-import { Outcome } from "../proto/keyValue.js";
+import { Outcome, type WriteRejection } from "../proto/keyValue.js";
 import { RpcStatus, type RpcError } from "../rpc/status.js";
 import { ClerkError, type ClerkErrorCode } from "./clerkError.js";
 import type { AttemptFailure, NodeReply } from "./serverNode.js";
@@ -75,6 +75,11 @@ export function getRemedy({ status, reason }: AttemptFailure): Remedy {
   if (status === RpcStatus.UNAVAILABLE) return "nextNode";
   const retry = status === RpcStatus.RESOURCE_EXHAUSTED ? "wait" : "nextNode";
   return codesByReason.get(reason) ?? permanentErrors.get(status) ?? retry;
+}
+
+export function toFailure({ status, reason, message }: WriteRejection): Failure {
+  const code = codesByReason.get(reason) ?? permanentErrors.get(status as RpcStatus);
+  return new Failure(code ?? "REJECTED", message);
 }
 
 /** Connections that fail for these reasons keep failing until the configuration changes. */

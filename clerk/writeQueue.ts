@@ -17,7 +17,7 @@ import { Call, Failure, type Request } from "./call.js";
 import type { ClerkErrorCode } from "./clerkError.js";
 import type { ClusterView } from "./clusterView.js";
 import { v1ClientId } from "./cpp/v1Stub.js";
-import { isKnownOutcome } from "./outcome.js";
+import { isKnownOutcome, toFailure } from "./outcome.js";
 import type { AttemptOptions, RetryConfig, RetryLoop } from "./retry.js";
 import type { Attempt, AttemptDone, NodeCalls } from "./serverNode.js";
 
@@ -26,8 +26,13 @@ const sessionIdBytes = 16;
 const maxSessionIdleMs = 59 * 60_000;
 /** The size of the keys and values in a batch. A larger write is sent alone. */
 const maxBatchBytes = 512 * KiB;
-/** These failures can't be the fault of one write in a batch. */
-const commonFailures: ReadonlySet<ClerkErrorCode> = new Set(["UNAUTHENTICATED", "WRONG_CLUSTER"]);
+/** If a whole batch fails with one of these, each of its writes would. */
+const commonFailures: ReadonlySet<ClerkErrorCode> = new Set([
+  "UNAUTHENTICATED",
+  "WRONG_CLUSTER",
+  "PERMISSION_DENIED",
+  "STORE_FULL",
+]);
 
 /** The nodes apply a write only if its ID is the highest of its session so far. See kvserver/state/sessions.ts. */
 class Session {
@@ -46,6 +51,12 @@ class Session {
     this.isV1 = isV1;
   }
 }
+
+/**
+ * What a request has told one write of its batch. "skipped" means that it was not executed because others were
+ * rejected. Undefined means nothing: the write was omitted or not reached, or the whole batch has failed.
+ */
+type Verdict = KvReply | Failure | "skipped" | undefined;
 
 /** The request of one write call. */
 export class Write implements Request<KvReply> {
@@ -208,7 +219,7 @@ export class WriteQueue {
       const batch = this.#takeBatch(session, session.isV1 ? 1 : limit);
       const result = await this.#send(batch);
       const isComplete = this.#finish(batch, result, session);
-      // After a batch was rejected or cut short, halve the size until the write that caused it is sent alone.
+      // A batch that has failed as a whole, or was cut short, was probably too large.
       limit = isComplete ? Math.min(2 * limit, maxWrites) : Math.ceil(batch.length / 2);
       // Let the callers continue first, so that their next writes join the next batch.
       await new Promise((resolve) => nextTick(resolve));
@@ -222,11 +233,14 @@ export class WriteQueue {
   #takeBatch(session: Session, limit: number): QueuedWrite[] {
     const newest = this.#newestSession;
     const batch: QueuedWrite[] = [];
+    const isRetry = this.#first!.write.session !== undefined;
     let [bytes, items] = [0, 0];
     for (let link = this.#queue.first; link !== null && batch.length < limit; link = link.next) {
       if (link.item === "barrier") break;
       const { write } = link.item;
       if ((write.session ?? newest) !== session) break;
+      // New writes could get the batch rejected again, and a steady stream of them would starve the earlier ones.
+      if (isRetry && write.session === undefined) break;
       bytes += write.bytes;
       items += write.items;
       if (batch.length > 0 && (bytes > maxBatchBytes || items > replicated.maxTxnItems)) break;
@@ -237,8 +251,8 @@ export class WriteQueue {
     return batch;
   }
 
-  /** Resolves to the replies by position in `batch`. A write that was omitted or not reached has none. */
-  async #send(batch: readonly QueuedWrite[]): Promise<readonly (KvReply | undefined)[] | Failure> {
+  /** Resolves to the verdicts by position in `batch`. */
+  async #send(batch: readonly QueuedWrite[]): Promise<readonly Verdict[] | Failure> {
     // Each attempt omits the writes that have stopped by then.
     let sent = batch;
     const onAttempt: AttemptOptions["onAttempt"] = (endpoint, now, isRetry) => {
@@ -270,28 +284,33 @@ export class WriteQueue {
     if (batch.length > 1) traceCallers(writeMethod, batch, running);
     const result = await running;
     if (result instanceof Failure) return result;
-    const replies = "replies" in result ? result.replies : [result];
+    const { replies, rejections } =
+      "replies" in result ? result : { replies: [result], rejections: none };
     // For an unrecognized outcome, retry in smaller batches. Once the write is alone, the retry loop reports it.
     if (!replies.every(({ outcome }) => isKnownOutcome(outcome))) return none;
+    const verdicts: Verdict[] = rejections.length > 0 ? sent.map(() => "skipped") : [...replies];
+    for (const rejection of rejections) verdicts[rejection.position] = toFailure(rejection);
     let next = 0;
-    return batch.map((it) => (it === sent[next] ? replies[next++] : undefined));
+    return batch.map((it) => (it === sent[next] ? verdicts[next++] : undefined));
   }
 
-  /** Settles the writes whose outcome is final. Returns false if the batch has failed, or was cut short. */
+  /** Settles the writes whose outcome is final. Returns false if the others need a smaller batch. */
   #finish(
     batch: readonly QueuedWrite[],
-    result: readonly (KvReply | undefined)[] | Failure,
+    result: readonly Verdict[] | Failure,
     session: Session,
   ): boolean {
     const hasFailed = result instanceof Failure;
-    let isComplete = !hasFailed;
+    let isComplete = true;
     for (const [at, queued] of batch.entries()) {
       const { call, settle } = queued;
-      const reply = hasFailed ? undefined : result[at];
-      call.leaveBatch(reply !== undefined && !call.stopped);
-      if (reply === undefined && call.isAmbiguous) session.hasLostWrite = true;
-      if (call.stopped) continue;
-      if (reply !== undefined) this.#onReply(queued, reply);
+      const verdict = hasFailed ? undefined : result[at];
+      const hasOutcome = typeof verdict === "object" && "outcome" in verdict;
+      call.leaveBatch(verdict !== undefined && !call.stopped);
+      if (!hasOutcome && call.isAmbiguous) session.hasLostWrite = true;
+      if (call.stopped || verdict === "skipped") continue;
+      if (hasOutcome) this.#onReply(queued, verdict);
+      else if (verdict !== undefined) settle(verdict);
       else if (hasFailed && (batch.length === 1 || commonFailures.has(result.code))) settle(result);
       else isComplete = false;
     }

@@ -108,7 +108,7 @@ export abstract class ReplicaServer<
       requests,
       getLastApplied: () => this.lastApplied,
       admit: (command) => this.admit(command),
-      addsNoData: (command) => this.addsNoData(command),
+      findGrowingParts: (command) => this.findGrowingParts(command),
       onAppended: (command) => this.onAppended(command),
     }));
     const state = (this.state = new AppliedState({
@@ -200,9 +200,12 @@ export abstract class ReplicaServer<
   /** Called on the leader after it has appended a proposal. */
   protected onAppended(_command: Uint8Array): void {}
 
-  /** Called on a leader whose disk is nearly full: see `Raft.start`. */
-  protected addsNoData(_command: Uint8Array): boolean {
-    return false;
+  /**
+   * Called on a leader whose disk is nearly full: see `Raft.start`. Returns the positions of the command's writes that
+   * add data.
+   */
+  protected findGrowingParts(_command: Uint8Array): readonly number[] {
+    return [0];
   }
 
   /** Called when a snapshot is due. After false, it is called again for the next entry, or by `state.snapshotIfDue`. */

@@ -51,19 +51,30 @@ const reasonsByStatus = new Map<RpcStatus, RequestErrorReason>([
   [RpcStatus.UNAVAILABLE, "unavailable"],
 ]);
 
+interface RequestErrorOptions extends ErrorOptions {
+  readonly parts?: readonly number[];
+}
+
 /** A failed request. Front ends map the `reason` to their own errors. */
 export class RequestError extends RpcError {
   declare readonly reason: RequestErrorReason;
+  /** The positions of the writes for which the leader has rejected a command. Empty if it has rejected it as a whole. */
+  readonly parts: readonly number[];
 
-  private constructor(reason: RequestErrorReason, message: string, options?: ErrorOptions) {
+  private constructor(reason: RequestErrorReason, message: string, options?: RequestErrorOptions) {
     super(statuses[reason], message, { ...options, reason });
+    this.parts = options?.parts ?? [];
   }
 
   get mayHaveHappened(): boolean {
     return !(this.reason in rejections);
   }
 
-  static of(reason: RequestErrorReason, message: string, options?: ErrorOptions): RequestError {
+  static of(
+    reason: RequestErrorReason,
+    message: string,
+    options?: RequestErrorOptions,
+  ): RequestError {
     return withoutStack(() => new RequestError(reason, message, options));
   }
 

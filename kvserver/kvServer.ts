@@ -203,24 +203,31 @@ export class KvServer extends ReplicaServer<KvStateMachine, KvOptions> implement
   }
 
   protected override admit(command: Uint8Array): RequestError | null {
-    const alarm = findAlarm(this.raft.members);
-    if (alarm !== undefined && hasWrites(command))
-      for (const write of decodeWrites(command)) {
-        const rejection = checkAlarm(alarm, write, this.machine.data);
-        if (rejection !== null) return rejection;
-      }
-    const full = this.#checkQuota(command);
-    return full === null ? null : RequestError.of("storageFull", full);
+    const { raft, state, storageQuota } = this;
+    const alarm = findAlarm(raft.members);
+    if (alarm === undefined && storageQuota.hasCapacity(state)) return null;
+    if (isBoostOp(command))
+      return storageQuota.checkWrite(state, toTxn(decodeBoostOp(command)), unrestrictedUser.read);
+    if (!hasWrites(command)) return null;
+    const { data, users } = state.machine;
+    const { read } = resolveCredential(getWriteCredential(command), users);
+    const errors = decodeWrites(command).map(
+      (write) =>
+        (alarm && checkAlarm(alarm, write, data)) ?? storageQuota.checkWrite(state, write, read),
+    );
+    const parts = errors.flatMap((error, at) => (error ? [at] : []));
+    const first = errors.find(Boolean);
+    return first ? RequestError.of(first.reason, first.message, { parts }) : null;
   }
 
   protected override onAppended(command: Uint8Array): void {
     if (command[0] === batchKind) this.#extraWriteCount += countBatchWrites(command) - 1;
   }
 
-  protected override addsNoData(command: Uint8Array): boolean {
-    if (!hasWrites(command)) return !isBoostOp(command);
-    return decodeWrites(command).every(
-      (write) => findGrowing(write, this.machine.data).length === 0,
+  protected override findGrowingParts(command: Uint8Array): readonly number[] {
+    if (!hasWrites(command)) return isBoostOp(command) ? [0] : [];
+    return decodeWrites(command).flatMap((write, at) =>
+      findGrowing(write, this.machine.data).length > 0 ? [at] : [],
     );
   }
 
@@ -284,20 +291,6 @@ export class KvServer extends ReplicaServer<KvStateMachine, KvOptions> implement
       this.#memory = { usage: this.#measureMemory(), atMs: this.#checkedMs };
     this.storageQuota.check(this.#memory.usage, this.persister);
     this.compactor.check();
-  }
-
-  #checkQuota(command: Uint8Array): string | null {
-    const { state, storageQuota } = this;
-    if (storageQuota.hasCapacity(state)) return null;
-    if (hasWrites(command)) {
-      const { read } = resolveCredential(getWriteCredential(command), state.machine.users);
-      for (const write of decodeWrites(command)) {
-        const full = storageQuota.checkWrite(state, write, read);
-        if (full !== null) return full;
-      }
-    }
-    if (!isBoostOp(command)) return null;
-    return storageQuota.checkWrite(state, toTxn(decodeBoostOp(command)), unrestrictedUser.read);
   }
 }
 

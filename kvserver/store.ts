@@ -2,7 +2,7 @@
  * The one interface through which front ends reach the key-value store. They translate requests and errors; validation,
  * permissions, limits, deadlines and forwarding happen behind it, in the same order for all of them.
  */
-import { type RequestCallback } from "../cluster/requestError.js";
+import type { RequestCallback, RequestError } from "../cluster/requestError.js";
 import type {
   KeepAliveRequest,
   Outcome,
@@ -50,6 +50,11 @@ export interface StoreReply {
   /** For a read with `maxAgeMs`: an upper bound on its staleness. Otherwise 0. */
   readonly ageMs: number;
 }
+
+/** The replies to the first writes of a batch. Or, if none was executed, an error for each write that was rejected. */
+export type BatchReply =
+  | { readonly replies: readonly StoreReply[] }
+  | { readonly errors: readonly (RequestError | null)[] };
 
 /** The rule for a call that is not about keys, such as a status query. */
 export interface Authorization {
@@ -149,7 +154,7 @@ export interface Store {
     request: ReceivedBatch,
     controller: MprpcController,
     options: ResultOptions,
-    done: RequestCallback<readonly StoreReply[]>,
+    done: RequestCallback<BatchReply>,
   ): void;
 
   /** Reads ranges at one revision. Without reads it is a read barrier, which any authenticated user may call. */

@@ -142,6 +142,14 @@ export interface WriteBatchReply {
   readonly outcome: Outcome;
   readonly leader: number;
   readonly replies: readonly KvReply[];
+  readonly rejections: readonly WriteRejection[];
+}
+
+export interface WriteRejection {
+  readonly position: number;
+  readonly status: number;
+  readonly reason: string;
+  readonly message: string;
 }
 
 export interface ReadRequest {

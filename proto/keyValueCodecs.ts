@@ -23,6 +23,7 @@ import type {
   WatchRequest,
   WriteBatchReply,
   WriteBatchRequest,
+  WriteRejection,
   WriteRequest,
   Range,
 } from "./keyValue.js";
@@ -156,30 +157,55 @@ export const writeReplyCodec = handCodec<KvReply, KvReplyInit>(
   readWriteReply,
 );
 
-export interface WriteBatchReplyInit extends Init<Omit<WriteBatchReply, "replies">> {
+export interface WriteBatchReplyInit extends Init<Omit<WriteBatchReply, "replies" | "rejections">> {
   readonly replies?: readonly KvReplyInit[];
+  readonly rejections?: readonly WriteRejection[];
+}
+
+function writeRejection(rejection: WriteRejection, writer: ByteWriter): void {
+  writeNumber(writer, tag.varint1, rejection.position);
+  writeNumber(writer, tag.varint2, rejection.status);
+  writeBytes(writer, tag.bytes3, Buffer.from(rejection.reason));
+  writeBytes(writer, tag.bytes4, Buffer.from(rejection.message));
+}
+
+function readRejection(reader: MessageReader): WriteRejection {
+  const rejection = { position: 0, status: 0, reason: "", message: "" };
+  while (reader.pos < reader.len) {
+    const field = reader.tag();
+    if (field === tag.varint1) rejection.position = reader.int32();
+    else if (field === tag.varint2) rejection.status = reader.int32();
+    else if (field === tag.bytes3) rejection.reason = Buffer.from(reader.plainBytes()).toString();
+    else if (field === tag.bytes4) rejection.message = Buffer.from(reader.plainBytes()).toString();
+    else reader.skipType(field & 7);
+  }
+  return rejection;
 }
 
 export const writeBatchReplyCodec = handCodec<WriteBatchReply, WriteBatchReplyInit>(
   "WriteBatchReply",
-  ({ outcome, leader, replies }, writer) => {
+  ({ outcome, leader, replies, rejections }, writer) => {
     writeNumber(writer, tag.varint1, outcome);
     writeNumber(writer, tag.varint2, leader);
     writeParts(writer, tag.bytes3, replies, writeKvReply);
+    writeParts(writer, tag.bytes4, rejections, writeRejection);
   },
   (reader) => {
     let outcome: Outcome = 0;
     let leader = 0;
     let replies: readonly KvReply[] = none;
+    let rejections: readonly WriteRejection[] = none;
     while (reader.pos < reader.len) {
       const field = reader.tag();
       if (field === tag.varint1) outcome = reader.int32() as Outcome;
       else if (field === tag.varint2) leader = reader.int32();
       else if (field === tag.bytes3)
         replies = add(replies, readPart(reader, readWriteReply), "replies");
+      else if (field === tag.bytes4)
+        rejections = add(rejections, readPart(reader, readRejection), "rejections");
       else reader.skipType(field & 7);
     }
-    return { outcome, leader, replies };
+    return { outcome, leader, replies, rejections };
   },
 );
 

@@ -96,6 +96,14 @@ const serverErrors: ReadonlySet<RpcStatus> = new Set([
   RpcStatus.DATA_LOSS,
 ]);
 
+function setIfValid(metadata: Metadata, name: string, value: string): void {
+  try {
+    metadata.set(name, value);
+  } catch {
+    // A header such as `baggage` comes from the application's own visitors, who must not be able to fail the call.
+  }
+}
+
 class Tracing {
   readonly #api: Api;
   readonly #tracer: Tracer;
@@ -115,9 +123,7 @@ class Tracing {
       const address = { "server.address": host, "server.port": port };
       const span = this.#start(call, kinds.CLIENT, context.active(), address);
       if (span === undefined) return next(call);
-      propagation.inject(span.context, call.controller.metadata, {
-        set: (metadata: Metadata, name, value) => metadata.set(name, value),
-      });
+      propagation.inject(span.context, call.controller.metadata, { set: setIfValid });
       return span.follow(next, call);
     };
   }

@@ -44,6 +44,8 @@ export interface Proposal {
   /** Passed to `RawStateMachine.begin`, to receive the results. */
   readonly output: unknown;
   readonly applied: (outcome: number) => void;
+  /** Called if the leader rejects the command, unless it is only overloaded. Default: the request fails with the error. */
+  readonly rejected?: ((error: RequestError) => void) | undefined;
 }
 
 /**
@@ -63,6 +65,7 @@ class Attempt implements Proposal {
   readonly leaderOnly: boolean;
   readonly output: unknown;
   readonly applied: Proposal["applied"];
+  readonly rejected: Proposal["rejected"];
 
   constructor(id: number, term: number, proposal: Proposal) {
     this.id = id;
@@ -72,6 +75,7 @@ class Attempt implements Proposal {
     this.leaderOnly = proposal.leaderOnly;
     this.output = proposal.output;
     this.applied = proposal.applied;
+    this.rejected = proposal.rejected;
   }
 }
 
@@ -95,8 +99,8 @@ export interface ProposalsConfig {
   readonly getLastApplied: () => number;
   /** Called on the leader. Returns null, or the reason to reject the command. */
   readonly admit: (command: Uint8Array) => RequestError | null;
-  /** See `Raft.start`. */
-  readonly addsNoData: (command: Uint8Array) => boolean;
+  /** See `ReplicaServer.findGrowingParts`. */
+  readonly findGrowingParts: (command: Uint8Array) => readonly number[];
   readonly onAppended: (command: Uint8Array) => void;
 }
 
@@ -159,7 +163,7 @@ export class Proposals {
     if (hasId) setProposalId(command, this.#proposer, sequence);
     const index = isLeader ? this.#append(command) : 0;
     if (index === notLeaderError && !leaderOnly) return this.#proposeLater(proposal);
-    if (index instanceof RequestError) return request.finish(index);
+    if (index instanceof RequestError) return reject(proposal, index);
     const attempt = new Attempt(hasId ? sequence : index, term, proposal);
     const waiting = hasId ? this.#waitApplyCh : this.#waitingByIndex;
     waiting.add(attempt);
@@ -231,7 +235,7 @@ export class Proposals {
     if (isNew) this.#forwarded.set(proposer, sequence);
     const index = isNew ? this.#append(commandPool.copy(command)) : notLeaderError;
     if (index instanceof RequestError && index !== notLeaderError)
-      return { reason: index.reason, message: index.message };
+      return { reason: index.reason, message: index.message, parts: [...index.parts] };
     const lastIndex = index instanceof RequestError ? raft.status().lastLogIndex : index;
     raft.notifyOnCommit(from, lastIndex);
     return index === lastIndex ? null : { last_index: lastIndex };
@@ -253,14 +257,15 @@ export class Proposals {
 
   /** Returns the index of the new entry. */
   #append(command: Uint8Array): number | RequestError {
-    const { raft, persister, clock, wallClock, redirects, admit, addsNoData } = this.#config;
+    const { raft, persister, clock, wallClock, redirects, admit, findGrowingParts } = this.#config;
     const rejected = admit(command);
     if (rejected !== null) return rejected;
     if (hasHead(command)) {
       setLogTime(command, clock.timeMs);
       setWallTime(command, wallClock());
     }
-    const { index, rejection } = raft.start(command, persister.space.isLow && addsNoData(command));
+    const growing = persister.space.isLow ? findGrowingParts(command) : undefined;
+    const { index, rejection } = raft.start(command, growing?.length === 0);
     switch (rejection) {
       case null:
         if (index < 0) return notLeaderError;
@@ -276,7 +281,9 @@ export class Proposals {
       case "overloaded":
         return RequestError.of("overloaded", "the leader is overloaded: too much uncommitted data");
       default:
-        return RequestError.of("diskFull", noSpaceText(raft.id, persister.space));
+        return RequestError.of("diskFull", noSpaceText(raft.id, persister.space), {
+          parts: growing ?? [],
+        });
     }
   }
 
@@ -326,10 +333,16 @@ export class Proposals {
     });
   };
 
-  #notAppended(attempt: Attempt, { last_index, reason, message }: NotAppended): void {
+  #notAppended(attempt: Attempt, { last_index, reason, message, parts }: NotAppended): void {
     if (!this.#isWaiting(attempt)) return;
-    if (reason)
-      return attempt.request.finish(RequestError.of(reason as RequestErrorReason, message!));
+    if (reason) {
+      this.#waitApplyCh.delete(attempt);
+      attempt.request.onFinished = null;
+      return reject(
+        attempt,
+        RequestError.of(reason as RequestErrorReason, message!, { parts: parts! }),
+      );
+    }
     if (last_index! <= this.#config.getLastApplied()) return this.#abandon(attempt);
     attempt.lastIndex = last_index!;
     this.#hasLastIndexes = true;
@@ -338,6 +351,12 @@ export class Proposals {
   #isWaiting(attempt: Attempt): boolean {
     return this.#waitApplyCh.get(attempt.id) === attempt;
   }
+}
+
+function reject({ request, rejected }: Proposal, error: RequestError): void {
+  const isFinal = error.reason !== "overloaded" && error !== notLeaderError;
+  if (isFinal && rejected) rejected(error);
+  else request.finish(error);
 }
 
 function noSpaceText(node: number, space: DiskSpace): string {

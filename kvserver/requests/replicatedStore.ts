@@ -24,11 +24,19 @@ import { maxTransferMs } from "../../rpc/options.js";
 import { RpcError, RpcStatus } from "../../rpc/status.js";
 import type { MprpcController } from "../../rpc/mprpcController.js";
 import type { AccessCheck } from "./accessControl.js";
-import { checkLeases, checkReads, checkTxn, checkWriter } from "../state/users/permissions.js";
+import {
+  checkEach,
+  checkLeases,
+  checkReads,
+  checkTxn,
+  checkWriter,
+  formatDenial,
+} from "../state/users/permissions.js";
 import { SessionAction } from "../state/log/entries.js";
 import { canWrite } from "../state/log/operationRules.js";
 import type {
   Authorization,
+  BatchReply,
   LeaseListing,
   LeaseListingRequest,
   LeaseQuery,
@@ -71,6 +79,8 @@ interface AccessRule {
   readonly check: AccessCheck;
   /** The size of the request, if the work of `check` grows with it. */
   readonly requestBytes?: number;
+  /** Default: the request fails with the error. */
+  readonly denied?: (error: RequestError) => void;
 }
 
 const anyUser: AccessCheck = () => null;
@@ -103,7 +113,7 @@ export class ReplicatedStore implements Store {
     const memory = new ResultMemory(config.options.maxResultBytes);
     this.#waits = new StateWaits(config, config.keyExpiry);
     this.#localReads = new LocalReads(config, memory);
-    this.#writes = new Writes(config, memory, this.#localReads);
+    this.#writes = new Writes(config, memory, this.#localReads, this.#waits);
     this.#watchAccess = { getUser: (controller) => config.access.getUser(controller), memory };
   }
 
@@ -182,7 +192,8 @@ export class ReplicatedStore implements Store {
     const write = { txn, request, options };
     if (access.isUnrestricted(request.controller)) return this.#writes.write(write);
     const check: AccessCheck = (user) => checkTxn(txn, user, state.machine);
-    const rule = { method: "Write", check, requestBytes: txn.encoded.length };
+    const denied = (error: RequestError): void => this.#writes.reject(write, error);
+    const rule = { method: "Write", check, denied, requestBytes: txn.encoded.length };
     this.#authorize(request, rule, () => this.#writes.write(write));
   }
 
@@ -190,11 +201,14 @@ export class ReplicatedStore implements Store {
     { writes, encoded }: ReceivedBatch,
     controller: MprpcController,
     options: ResultOptions,
-    done: RequestCallback<readonly StoreReply[]>,
+    done: RequestCallback<BatchReply>,
   ): void {
     const { raft, state } = this.#config;
-    const invalid = checkBatch(writes, this.#config.options.maxKeyBytes);
+    const invalid = checkBatch(writes);
     if (invalid !== null) return done(RequestError.of("invalid", invalid));
+    const problems = writes.map((write) => checkWrite(write, this.#config.options.maxKeyBytes));
+    if (problems.some(Boolean))
+      return done({ errors: problems.map((it) => (it ? RequestError.of("invalid", it) : null)) });
     if (this.#mustRedirect(options)) return done(notLeaderError);
     if (raft.clusterVersion < nativeVersion)
       return done(
@@ -202,12 +216,29 @@ export class ReplicatedStore implements Store {
       );
     const request = this.#accept(controller, options, done);
     this.#allowForReplication(request, encoded.length);
-    // Checking the writes as one transaction bounds the work of the check.
+    const batch = { writes, encoded, request, options };
     const check: AccessCheck = (user) =>
-      checkTxn(concatenate(writes), user, state.machine) ?? checkWriter(user);
-    this.#authorize(request, { method: "WriteBatch", check, requestBytes: encoded.length }, () =>
-      this.#writes.writeBatch({ writes, encoded, request, options }),
-    );
+      checkEach(writes, user, state.machine).find(Boolean) ?? null;
+    const denied = (): void =>
+      this.#writes.rejectBatch(batch, this.#nameDenied(writes, controller));
+    const rule = { method: "WriteBatch", check, denied, requestBytes: encoded.length };
+    this.#authorize(request, rule, () => this.#writes.writeBatch(batch));
+  }
+
+  #nameDenied(
+    writes: readonly WriteRequest[],
+    controller: MprpcController,
+  ): BatchReply | RequestError {
+    const { state, access } = this.#config;
+    const user = access.getUser(controller);
+    if (user.rejection !== null) return user.rejection;
+    const denials = checkEach(writes, user, state.machine);
+    if (writes.length > 1 && denials.some((it) => it?.isOverLimit))
+      return RequestError.of(
+        "tooLarge",
+        "the batch's leases have too many keys to check: split it",
+      );
+    return { errors: denials.map((it) => it && RequestError.of("denied", formatDenial(user, it))) };
   }
 
   range(
@@ -369,10 +400,12 @@ export class ReplicatedStore implements Store {
 
   /** A lagging node may not know yet that a request is allowed, so it catches up before it denies one. */
   #authorize(request: PendingRequest, rule: AccessRule, serve: () => void): void {
-    const { method, check, requestBytes = 0 } = rule;
+    const { method, check, requestBytes = 0, denied = (error) => request.finish(error) } = rule;
     if (this.#config.access.wouldAllow(check, request.controller)) return serve();
     const decide = (): void => {
-      if (this.#isAllowed(method, check, request)) serve();
+      const rejection = this.#config.access.check(method, check, request.controller);
+      if (rejection === null) serve();
+      else denied(rejection);
     };
     const cost = requestBytes / bytesPerRequest;
     this.#waits.until(request, { goal: "permissions", cost }, decide);
@@ -441,15 +474,6 @@ export class ReplicatedStore implements Store {
       else requests.retry(request, () => this.#callLeader(method, message, request, received));
     });
   }
-}
-
-function concatenate(writes: readonly WriteRequest[]): WriteRequest {
-  return {
-    ...writes[0]!,
-    compares: writes.flatMap((it) => it.compares),
-    operations: writes.flatMap((it) => it.operations),
-    otherwise: writes.flatMap((it) => it.otherwise),
-  };
 }
 
 /** Returns the callback that finishes `request` with the results of a `LocalRead`. */

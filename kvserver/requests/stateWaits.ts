@@ -22,7 +22,7 @@ interface Requirement {
   /**
    * - "linearizable": the node has applied every acknowledged write.
    * - "recent": the same while the node has a leader. Without a leader, any fully loaded state is enough.
-   * - "permissions": the node has applied every acknowledged change to users and leases.
+   * - "permissions": the node has applied every acknowledged change to users, leases and sessions.
    * - "readable": the state is as recent as `consistency` demands, and has no overdue keys.
    */
   readonly goal: "linearizable" | "recent" | "permissions" | "readable";

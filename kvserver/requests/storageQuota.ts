@@ -1,5 +1,6 @@
 import type { AppliedState } from "../../cluster/replica/appliedState.js";
 import type { ReplicaParts } from "../../cluster/replica/replicaParts.js";
+import { RequestError } from "../../cluster/requestError.js";
 import { formatBytes, MiB, toLatin1 } from "../../lib/bytes.js";
 import { platform, type MemoryUsage } from "../../lib/platform.js";
 import { KvMaintenanceMethods } from "../../proto/index.js";
@@ -164,21 +165,27 @@ export class StorageQuota {
   }
 
   /**
-   * Returns the error message if the leader must reject the write, or null. Writes that add no data are allowed,
+   * Returns the error if the leader must reject the write, or null. Writes that add no data are allowed,
    * except on keys that the client may not read, where success would leak the value's length. While memory is low, every
    * put counts as adding data. Locks and leases draw on a reserve.
    */
-  checkWrite(state: AppliedState<KvStateMachine>, write: Txn, readable: KeyRanges): string | null {
+  checkWrite(
+    state: AppliedState<KvStateMachine>,
+    write: Txn,
+    readable: KeyRanges,
+  ): RequestError | null {
     if (this.hasCapacity(state)) return null;
     const { data, dataBytes } = state.machine;
     const node = this.#limitingNode;
     const growing = findGrowing(write, data, node === null ? readable : noKeys);
     if (growing.length === 0 || this.#reserve.admit(write, growing, state)) return null;
-    if (dataBytes < this.#maxBytes) return memoryFullText;
+    if (dataBytes < this.#maxBytes) return RequestError.of("storageFull", memoryFullText);
     const usage = `storage is full: ${formatBytes(dataBytes)} used of ${formatBytes(this.#maxBytes)}`;
-    return node === null
-      ? `${usage} (maxDataBytes); delete keys, or raise the limit on all nodes`
-      : `${usage}, because node ${node} is low on memory or disk space; delete keys, or give the node more`;
+    const text =
+      node === null
+        ? `${usage} (maxDataBytes); delete keys, or raise the limit on all nodes`
+        : `${usage}, because node ${node} is low on memory or disk space; delete keys, or give the node more`;
+    return RequestError.of("storageFull", text);
   }
 }
 

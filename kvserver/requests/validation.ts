@@ -36,7 +36,8 @@ export function checkWrite(request: WriteRequest, maxKeyBytes: number): string |
   );
 }
 
-export function checkBatch(writes: readonly WriteRequest[], maxKeyBytes: number): string | null {
+/** Checks that the writes belong together. Each must also pass `checkWrite`. */
+export function checkBatch(writes: readonly WriteRequest[]): string | null {
   const [first] = writes;
   if (first === undefined) return "a batch requires at least one write";
   if (first.firstUnfinished === 0)
@@ -48,7 +49,7 @@ export function checkBatch(writes: readonly WriteRequest[], maxKeyBytes: number)
     if (requestId <= lastId) return "the request IDs of a batch must ascend from first_unfinished";
     lastId = requestId;
   }
-  return findFirstError("writes", writes, checkWrite, maxKeyBytes);
+  return null;
 }
 
 function checkTxn({ compares, operations, otherwise }: Txn, maxKeyBytes: number): string | null {

@@ -26,11 +26,13 @@ import {
   type PackedOutcome,
 } from "../state/packedOutcome.js";
 import { countResultBytes, Output } from "../state/results.js";
-import type { ResultOptions, StoreReply } from "../store.js";
+import type { BatchReply, ResultOptions, StoreReply } from "../store.js";
 import type { LocalReads, LocalRead } from "./localReads.js";
 import type { PendingRequest } from "../../cluster/replica/pendingRequests.js";
+import type { Proposal } from "../../cluster/replica/proposals.js";
 import type { ResultMemory } from "./resultMemory.js";
 import type { ServiceParts } from "./serviceParts.js";
+import type { StateWaits } from "./stateWaits.js";
 
 export interface WritesConfig extends Pick<
   ServiceParts,
@@ -48,7 +50,7 @@ interface Write {
 
 /** A batch of writes from its arrival until its reply. */
 interface Batch extends ReceivedBatch {
-  readonly request: PendingRequest<readonly StoreReply[]>;
+  readonly request: PendingRequest<BatchReply>;
   readonly options: ResultOptions;
 }
 
@@ -62,11 +64,18 @@ export class Writes {
   readonly #config: WritesConfig;
   readonly #memory: ResultMemory;
   readonly #localReads: LocalReads;
+  readonly #waits: StateWaits;
 
-  constructor(config: WritesConfig, memory: ResultMemory, localReads: LocalReads) {
+  constructor(
+    config: WritesConfig,
+    memory: ResultMemory,
+    localReads: LocalReads,
+    waits: StateWaits,
+  ) {
     this.#config = config;
     this.#memory = memory;
     this.#localReads = localReads;
+    this.#waits = waits;
   }
 
   changeSession(
@@ -89,26 +98,33 @@ export class Writes {
   }
 
   write(write: Write): void {
-    const { raft, state, access, proposals } = this.#config;
+    const { raft, access, proposals } = this.#config;
     const { txn, request, options } = write;
     const { controller } = request;
-    const { sessionOwner } = access.getUser(controller);
-    const { clientId, requestId, firstUnfinished } = txn;
-    const known = state.machine.sessions.lookup(clientId, requestId, firstUnfinished, sessionOwner);
+    const known = this.#findRecorded(txn, controller);
     if (known !== null) return this.#reply(write, known, null);
     if (raft.clusterVersion < nativeVersion) return this.#writeOp(write);
     const limits = this.#localReads.getLimits(options);
     const command = encodeWrite(txn.encoded, access.getCredential(controller), limits);
-    if (hasResults(txn)) return this.#writeWithResults(write, command);
-    // This callback lives until the commit, so it must not retain the decoded request: see `Attempt` in proposals.ts.
+    // These callbacks live until the commit, so they must not retain the decoded request: see `Attempt` in proposals.ts.
+    const rejected = (error: RequestError): void =>
+      this.reject({ txn: decodeWrite(command), request, options }, error);
+    if (hasResults(txn)) return this.#writeWithResults(write, command, rejected);
     const applied = (packed: PackedOutcome): void => {
       if (unpackOutcome(packed) !== Outcome.denied) request.finish(createReply(packed, none));
       else request.finish(this.#explainDenial(decodeWrite(command), controller));
     };
-    proposals.propose({ request, command, leaderOnly: request.redirects, output: null, applied });
+    proposals.propose({
+      request,
+      command,
+      leaderOnly: request.redirects,
+      output: null,
+      applied,
+      rejected,
+    });
   }
 
-  #writeWithResults(write: Write, command: Uint8Array): void {
+  #writeWithResults(write: Write, command: Uint8Array, rejected: Proposal["rejected"]): void {
     const { proposals } = this.#config;
     const { request, options } = write;
     const reservation = this.#memory.open(request.controller.origin);
@@ -118,7 +134,14 @@ export class Writes {
       this.#reply(write, packed, output);
       reservation.releaseWhenSent();
     };
-    proposals.propose({ request, command, leaderOnly: request.redirects, output, applied });
+    proposals.propose({
+      request,
+      command,
+      leaderOnly: request.redirects,
+      output,
+      applied,
+      rejected,
+    });
   }
 
   writeBatch(batch: Batch): void {
@@ -141,7 +164,50 @@ export class Writes {
       this.#replyToBatch(batch, output);
       for (const it of reservations) it?.releaseWhenSent();
     };
-    proposals.propose({ request, command, leaderOnly: request.redirects, output, applied });
+    const rejected = (error: RequestError): void => {
+      const errors = writes.map((_, at) => (error.parts.includes(at) ? error : null));
+      this.rejectBatch(batch, error.parts.length > 0 ? { errors } : error);
+    };
+    proposals.propose({
+      request,
+      command,
+      leaderOnly: request.redirects,
+      output,
+      applied,
+      rejected,
+    });
+  }
+
+  /**
+   * Rejects a write, unless it is a retry whose outcome is recorded. An earlier attempt may have filled the store itself,
+   * for example. A follower catches up first, because it may not have applied that attempt yet.
+   */
+  reject(write: Write, error: RequestError): void {
+    const { txn, request } = write;
+    if (txn.clientId.length === 0) return request.finish(error);
+    this.#waits.until(request, { goal: "permissions" }, () => {
+      const known = this.#findRecorded(txn, request.controller);
+      if (known === null) request.finish(error);
+      else this.#reply(write, known, null);
+    });
+  }
+
+  /** Like `reject`. Request IDs ascend, so the recorded writes are the first ones, and the reply can end after them. */
+  rejectBatch(batch: Batch, rejection: BatchReply | RequestError): void {
+    const { writes, request } = batch;
+    this.#waits.until(request, { goal: "permissions" }, () => {
+      const outcomes = writes.flatMap((txn) => this.#findRecorded(txn, request.controller) ?? []);
+      if (outcomes.length === 0) request.finish(rejection);
+      else this.#replyToBatch(batch, { outcomes, outputs: outcomes.map(() => null) });
+    });
+  }
+
+  #findRecorded(txn: WriteRequest, controller: MprpcController): PackedOutcome | null {
+    const { state, access } = this.#config;
+    const { rejection, sessionOwner } = access.getUser(controller);
+    if (rejection !== null) return null;
+    const { clientId, requestId, firstUnfinished } = txn;
+    return state.machine.sessions.lookup(clientId, requestId, firstUnfinished, sessionOwner);
   }
 
   /** Collects the replies in order. Only results that have to be recomputed make it wait. */
@@ -164,12 +230,12 @@ export class Writes {
           return this.#recomputeResults(writes[at]!, outcomes[at]!, controller, options, resume);
         add(reply);
       }
-      request.finish(replies);
+      request.finish({ replies });
     };
     const resume = (reply: StoreReply): void => {
       add(reply);
       // Large results must be sent before this callback returns. Otherwise, keep the stack from growing with the batch.
-      if (bytes >= replicated.maxBatchResultBytes) request.finish(replies);
+      if (bytes >= replicated.maxBatchResultBytes) request.finish({ replies });
       else queueMicrotask(collect);
     };
     collect();
@@ -205,7 +271,8 @@ export class Writes {
 
   /**
    * Replies to a retry, or to a write whose results did not fit in memory when it was applied. The results follow from
-   * the state before the write. The outcome is reported even if they can't be produced in time.
+   * the state before the write. The outcome is reported even if they can't be produced in time, or the user may
+   * no longer read them.
    */
   #recomputeResults(
     txn: WriteRequest,
@@ -226,7 +293,9 @@ export class Writes {
     const done: LocalRead["done"] = (again, _revision, results) =>
       read.finish(again === outcome ? results : null);
     const succeeded = outcome === Outcome.ok;
-    this.#localReads.run({ txn, revision, succeeded, options, request: read, done });
+    // The session does not record the request, so a client can send other reads under the same request ID.
+    const check: AccessCheck = (user) => checkTxn(txn, user, state.machine);
+    this.#localReads.run({ txn, check, revision, succeeded, options, request: read, done });
   }
 
   #explainDenial(txn: WriteRequest, controller: MprpcController): RequestError {

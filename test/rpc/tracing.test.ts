@@ -207,3 +207,15 @@ test("without a tracer provider, channels and services are returned unwrapped", 
   expect(traceChannel(channel)).toBe(channel);
   expect(traceService(feed)).toBe(feed);
 });
+
+test("an invalid trace header is skipped", async () => {
+  propagation.disable();
+  propagation.setGlobalPropagator({
+    inject: (_, carrier, setter) => setter.set(carrier, "baggage", "a=b;c\td"),
+    extract: (parent) => parent,
+    fields: () => ["baggage"],
+  });
+  const { feed, channel } = await startTracedFeed();
+  feed.get = ({ Key }) => ({ Value: Key });
+  expect(text((await get(channel, "k")).Value)).toBe("k");
+});

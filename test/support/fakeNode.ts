@@ -141,7 +141,14 @@ export class FakeRequest implements Attempt {
 
   /** Replies to a `KeyValue` method. */
   replyKv(reply: Partial<KvReply & KeepAliveReply & WriteBatchReply>): void {
-    this.#succeed({ outcome: Outcome.ok, leader: 0, revision: 1, results: [], ...reply });
+    this.#succeed({
+      outcome: Outcome.ok,
+      leader: 0,
+      revision: 1,
+      results: [],
+      rejections: [],
+      ...reply,
+    });
   }
 
   fail(code: RpcStatus, text = "it broke", sent = true): void {

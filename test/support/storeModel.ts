@@ -6,7 +6,7 @@ import {
 } from "../../kvserver/state/packedOutcome.js";
 import { canWrite, hasResults } from "../../kvserver/state/log/operationRules.js";
 import { KvStateMachine } from "../../kvserver/state/kvStateMachine.js";
-import { checkBatch } from "../../kvserver/requests/validation.js";
+import { checkBatch, checkWrite } from "../../kvserver/requests/validation.js";
 import { noBytes } from "../../lib/bytes.js";
 import {
   endOfKeys,
@@ -94,7 +94,8 @@ export class StoreModel {
   }
 
   writeBatch({ writes }: WriteBatchRequest): { replies: KvReply[] } {
-    const invalid = checkBatch(writes, Infinity);
+    const invalid =
+      checkBatch(writes) ?? writes.map((it) => checkWrite(it, Infinity)).find(Boolean) ?? null;
     if (invalid !== null) this.violations.push(invalid);
     return { replies: writes.map((it) => this.write(it)) };
   }

@@ -49,8 +49,8 @@ export const batchMutants: readonly Mutant[] = [
     breaks: "after a retry has omitted a write, the later ones get their neighbors' replies",
     layer,
     file: "clerk/writeQueue.ts",
-    from: "(it === sent[next] ? replies[next++] : undefined)",
-    to: "replies[next++]",
+    from: "(it === sent[next] ? verdicts[next++] : undefined)",
+    to: "verdicts[next++]",
   },
   {
     name: "merged gets share a result",

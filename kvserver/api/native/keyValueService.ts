@@ -152,7 +152,13 @@ export class KeyValueService implements RpcService {
   #WriteBatch(request: ReceivedBatch, controller: MprpcController, done: ReplyCallback): void {
     this.#store.batch(request, controller, this.#options.write, (reply) => {
       if (reply instanceof RequestError) return this.#fail(reply, controller, done);
-      const replies = reply.map(({ outcome, revision, results }) => ({
+      if ("errors" in reply) {
+        const rejections = reply.errors.flatMap((it, position) =>
+          it ? { position, status: it.status, reason: it.reason, message: it.message } : [],
+        );
+        return done({ leader: this.#leaderHint, rejections } satisfies WriteBatchReplyInit);
+      }
+      const replies = reply.replies.map(({ outcome, revision, results }) => ({
         outcome,
         revision,
         results: results ?? none,

@@ -31,18 +31,31 @@ export interface Denial {
   readonly permission: KeyPermission | "admin";
   /** The resource that access was denied to, such as `key "a"`. Never reveals keys that are not in the request. */
   readonly target: string;
+  /** Whether checking the request would take too much work, so that a smaller one may be allowed. */
+  readonly isOverLimit?: boolean;
 }
 
 /** The default TTL of a session in etcd's Go client. */
 const maxObserverTtlMs = 60_000;
 
 const forbiddenKeys = "has keys that it may not write";
+const tooManyKeys = `it did not grant: a request may use such leases with at most ${replicated.maxCheckedLeaseKeys} keys`;
 
 /** Checks both branches, as etcd does. Revoking a lease also requires access to its keys; see `Evaluation`. */
 export function checkTxn(txn: WriteRequest, user: User, state: LeaseState): Denial | null {
   const denial = checkBranches(txn, user, createLeaseCheck(user, state, false));
   // `checkWriter` comes last, because the errors of the other checks are more helpful: they name the key.
   return denial ?? (canWrite(txn) && !isObserverLease(txn, user) ? checkWriter(user) : null);
+}
+
+/** Returns the denial of each write in a batch. The writes share the bound on the work of checking leases. */
+export function checkEach(
+  writes: readonly Txn[],
+  user: User,
+  state: LeaseState,
+): (Denial | null)[] {
+  const checkLease = createLeaseCheck(user, state, false);
+  return writes.map((write) => checkBranches(write, user, checkLease) ?? checkWriter(user));
 }
 
 /** etcd's clients open a session even to observe an election, so a reader may grant or revoke one short lease at a time. */
@@ -126,7 +139,7 @@ function createLeaseCheck(
 ): LeaseCheck {
   const { maxCheckedLeaseKeys } = replicated;
   let checkedKeys = 0;
-  let allowed: Set<number> | undefined;
+  let verdicts: Map<number, string | null> | undefined;
   const findObstacle = (lease: number, isOwner: boolean): string | null => {
     const keyCount = leases.keyCount(lease);
     if (keyCount === 0)
@@ -134,7 +147,7 @@ function createLeaseCheck(
     if (user.write.isAll) return null;
     if ((checkedKeys += keyCount) > maxCheckedLeaseKeys) {
       if (isOwner) return user.write.isEmpty ? forbiddenKeys : null;
-      return `it did not grant: a request may use such leases with at most ${maxCheckedLeaseKeys} keys`;
+      return tooManyKeys;
     }
     for (const key of leases.getKeys(lease, data))
       if (!user.write.includes({ key, end: noBytes })) return forbiddenKeys;
@@ -142,14 +155,15 @@ function createLeaseCheck(
   };
   return (id) => {
     const lease = leases.find(id);
-    if (lease === 0 || allowed?.has(lease)) return null;
+    if (lease === 0) return null;
     const isOwner = leases.getOwner(lease) === user.name;
     if (isOwner && !isRenewal) return null;
-    const obstacle = findObstacle(lease, isOwner);
-    if (obstacle !== null)
-      return { permission: "write", target: `lease ${toHex(id)}, which ${obstacle}` };
-    (allowed ??= new Set()).add(lease);
-    return null;
+    verdicts ??= new Map();
+    if (!verdicts.has(lease)) verdicts.set(lease, findObstacle(lease, isOwner));
+    const obstacle = verdicts.get(lease);
+    if (obstacle === null) return null;
+    const target = `lease ${toHex(id)}, which ${obstacle}`;
+    return { permission: "write", target, isOverLimit: obstacle === tooManyKeys };
   };
 }
 

@@ -91,22 +91,52 @@ describe("a batch of writes", () => {
   });
 
   it.each([true, false])(
-    "is split in order if it is rejected (after a lost attempt: %s)",
+    "is split in order if it is too large (after a lost attempt: %s)",
     async (sent) => {
       const { batch, puts, nodes, clock } = await sendBatch({}, {}, {}, {});
       const applied: number[] = [];
       nodes[1]!.onRequest = (request) => {
         if (getIds(request).includes(4))
-          return request.failWith(RequestError.of("diskFull", "full"));
+          return request.failWith(RequestError.of("tooLarge", "large"));
         applied.push(...getIds(request));
         request.reply("OK");
       };
       batch.fail(RpcStatus.UNAVAILABLE, "reset", sent);
       await clock.advance(100);
       expect(applied).toEqual([3, 5, 6]);
-      expect(await puts[1]).toMatchObject({ code: "STORE_FULL", mayHaveHappened: sent });
+      expect(await puts[1]).toMatchObject({ code: "TOO_LARGE", mayHaveHappened: sent });
     },
   );
+
+  it.each([true, false])(
+    "fails the rejected writes together, and retries only the others (after a lost attempt: %s)",
+    async (sent) => {
+      const { clerk, batch, puts, nodes } = await sendBatch({}, {}, {}, {});
+      batch.fail(RpcStatus.UNAVAILABLE, "reset", sent);
+      await settled();
+      void clerk.put("new", "");
+      const full = { status: RpcStatus.RESOURCE_EXHAUSTED, reason: "storageFull", message: "full" };
+      nodes[1]!.only.replyKv({
+        replies: [],
+        rejections: [0, 2].map((position) => ({ ...full, position })),
+      });
+      await settled();
+      expect(getIds(nodes[1]!.only)).toEqual([4, 6]);
+      nodes[1]!.only.failWith(RequestError.of("diskFull", "full"));
+      for (const put of puts)
+        expect(await put).toMatchObject({ code: "STORE_FULL", mayHaveHappened: sent });
+    },
+  );
+
+  it("ends before the writes that wait for the start of a watch", async () => {
+    const { clerk, batch, nodes } = await sendBatch({});
+    void clerk.put("before", "");
+    clerk.watch("after");
+    void clerk.put("after", "");
+    batch.reply("OK");
+    await settled();
+    expect(nodes[0]!.open.flatMap(getIds)).toEqual([4]);
+  });
 
   it("is continued with the same IDs if its reply ends early, and never in another session", async () => {
     const { batch, puts, nodes } = await sendBatch({}, {}, {});
