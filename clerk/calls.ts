@@ -11,6 +11,7 @@ import { ClusterView, type ViewConfig } from "./clusterView.js";
 import { GetBatcher, isPlainGet } from "./getBatcher.js";
 import type { ClerkOptions } from "./options.js";
 import { unwrap } from "./outcome.js";
+import { PendingKeys } from "./pendingKeys.js";
 import { RetryLoop, type AttemptOptions } from "./retry.js";
 import type { NodeReply } from "./serverNode.js";
 import { WriteQueue, Write } from "./writeQueue.js";
@@ -33,6 +34,8 @@ const callsPerMs = 5_000;
  *     get   ─► wait for a slot ─► GetBatcher ────────────┼─► RetryLoop ─► a reply, or a Failure
  *     other ─► wait for a slot, unless it is urgent ─────┘
  *
+ * Before it takes a slot, a read of named keys waits for the earlier writes of those keys: see `PendingKeys`.
+ *
  * A deadline, a signal or `close` ends whichever wait the call is in. Errors are thrown only from `#run`, so that V8 gives
  * them the stack of the caller that awaits it.
  */
@@ -49,6 +52,8 @@ export class Calls {
   readonly #closing = new AbortController();
   readonly #pending = new LinkedList<Call>();
   readonly #queue = new CallQueue();
+  readonly #pendingKeys = new PendingKeys();
+  readonly #unsettled = new LinkedList<Promise<unknown>>();
   readonly #loop: RetryLoop;
   readonly #gets: GetBatcher;
   #inFlight = 0;
@@ -78,8 +83,17 @@ export class Calls {
     this.#loop.retryNow();
   }
 
-  read(name: string, read: Init<ReadRequest>, options?: CallOptions): Promise<KvReply> {
-    const { reads = none, anyNode } = read;
+  /**
+   * @param ownKeys if the read is linearizable, it waits for this Clerk's earlier writes of these keys. The start of a
+   * watch must pass none, because writes wait for it in turn.
+   */
+  read(
+    name: string,
+    read: Init<ReadRequest>,
+    options?: CallOptions,
+    ownKeys: readonly Uint8Array[] = none,
+  ): Promise<KvReply> {
+    const { reads = none, anyNode, revision, stale, maxAgeMs } = read;
     const request: Request<KvReply> = {
       name,
       key: reads[0]?.key,
@@ -87,10 +101,20 @@ export class Calls {
       isWrite: false,
       send: (node, timeoutMs, done) => node.read(read, timeoutMs, done),
     };
-    // A C++ node reads only one key per request.
-    if (!isPlainGet(read) || this.view.mayHaveCppNodes)
-      return this.run(request, anyNode ? { ...options, at: this.view.nearest } : options);
-    return this.#run(request, options, (call) => this.#inSlot(call, () => this.#gets.run(call)));
+    return this.#run(request, options, (call) => {
+      // A C++ node reads only one key per request.
+      const send = () =>
+        isPlainGet(read) && !this.view.mayHaveCppNodes
+          ? this.#gets.run(call)
+          : this.#loop.run(call, { at: anyNode ? this.view.nearest : undefined });
+      const written = this.#pendingKeys.waitForWrites(
+        call,
+        revision || stale || maxAgeMs ? none : ownKeys,
+      );
+      return (
+        written?.then(() => call.stopped ?? this.#inSlot(call, send)) ?? this.#inSlot(call, send)
+      );
+    });
   }
 
   /** Executes a transaction at most once, after the writes of all earlier calls. */
@@ -98,7 +122,25 @@ export class Calls {
     const { compares = none, operations = none, otherwise = none } = steps;
     const bytes = countBytes(compares) + countBytes(operations) + countBytes(otherwise);
     const write = new Write(name, steps, bytes, options?.onAttempt);
-    return this.#run<KvReply>(write, options, (call) => this.writes.run(call, write));
+    return this.#run<KvReply>(write, options, (call) =>
+      this.track(this.writes.run(call, write), this.#pendingKeys.addWrite(steps)),
+    );
+  }
+
+  /** Includes a write or an update in `unsettled`, and returns it. */
+  track<Result>(result: Promise<Result>, onSettled?: () => void): Promise<Result> {
+    const link = this.#unsettled.add(result);
+    const remove = (): void => {
+      this.#unsettled.remove(link);
+      onSettled?.();
+    };
+    result.then(remove, remove);
+    return result;
+  }
+
+  /** The writes and updates in progress, for which `Clerk.close` waits. */
+  get unsettled(): Promise<unknown>[] {
+    return this.#unsettled.toArray();
   }
 
   /** Executes a request that is safe to retry. */
@@ -146,7 +188,7 @@ export class Calls {
   async #run<Reply extends NodeReply>(
     request: Request<Reply>,
     options: CallOptions | undefined,
-    execute: (call: Call<Reply>) => Promise<Reply | Failure> | Failure,
+    execute: (call: Call<Reply>) => Promise<Reply | Failure>,
   ): Promise<Reply> {
     const timeoutMs = checkTimeout(options?.timeoutMs ?? this.options.timeoutMs);
     const signal = options?.signal;
@@ -190,7 +232,6 @@ export class Calls {
   /** Calls `send` once fewer than `maxCallsInFlight` calls are in flight. */
   async #inSlot<Reply>(call: Call, send: () => Promise<Reply | Failure>): Promise<Reply | Failure> {
     if (this.#inFlight < this.options.maxCallsInFlight) this.#inFlight++;
-    else if (this.#queue.size >= this.options.maxQueuedCalls) return new Failure("OVERLOADED");
     else if (!(await this.#queue.wait(call))) return call.stopped!;
     try {
       return call.stopped ?? (await send());

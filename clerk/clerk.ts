@@ -6,7 +6,7 @@ import { setAsyncDispose } from "../lib/asyncDispose.js";
 import { noBytes } from "../lib/bytes.js";
 import { isClusterId } from "../lib/clusterId.js";
 import { getErrorMessage, formatValue } from "../lib/errors.js";
-import { realEnvironment, type ClerkEnvironment } from "../lib/environment.js";
+import { realEnvironment, settleWithin, type ClerkEnvironment } from "../lib/environment.js";
 import { toOptionNames, type OptionNames } from "../lib/optionNames.js";
 import { KvMaintenanceMethods } from "../proto/index.js";
 import { probeTimeoutMs, unlimitedHistoryMs } from "../proto/limits.js";
@@ -96,6 +96,9 @@ const backgroundEnvironment: ClerkEnvironment = {
   setTimer: (ms, task) => inBackground(() => realEnvironment.setTimer(ms, task)),
 };
 
+/** How long `close` waits for earlier writes. */
+const maxFlushMs = 5_000;
+
 const rpcOptionNames = toOptionNames(rpcDefaults);
 const settingNames: OptionNames<ClerkSettings> = {
   ...toOptionNames(clerkDefaults),
@@ -151,9 +154,9 @@ const statusOptionNames: OptionNames<StatusOptions> = {
 export let getInternals: (clerk: Clerk) => { readonly calls: Calls; readonly leases: LeaseManager };
 
 /**
- * Client of the key-value store. Up to `maxQueuedCalls` calls can be queued. Each write is applied at most once,
+ * Client of the key-value store. Any number of calls can be queued. Each write is applied at most once,
  * regardless of retries. The writes of one Clerk take effect in the order of their calls, except for `update` and locks,
- * which take several requests. A read is sure to see a write only if that write was awaited.
+ * which take several requests. A linearizable read of named keys waits for the Clerk's earlier writes of those keys.
  *
  * ```ts
  * const clerk = new Clerk("nodes.conf");
@@ -191,6 +194,7 @@ export class Clerk extends Namespace {
   readonly #events: EventEmitter;
   /** Connects without a password or a cluster ID check. Null with a custom `connect`. */
   readonly #connectForStatus: ((node: ClerkNode) => ServerNode) | null;
+  #closing: Promise<void> | undefined;
 
   static {
     getInternals = (clerk) => ({ calls: clerk.#calls, leases: clerk.#leases });
@@ -356,11 +360,18 @@ export class Clerk extends Namespace {
   }
 
   /**
-   * Revokes this Clerk's leases, which releases their locks immediately, and closes the connections. Pending calls reject
-   * with CLOSED. Idempotent.
+   * Tells the background tasks to stop, and waits up to 5 s for the writes and updates that were called before. Then
+   * revokes this Clerk's leases, which releases their locks, and closes the connections. Calls work until then, and those
+   * that are still pending reject with CLOSED. Idempotent.
    */
-  async close(): Promise<void> {
+  close(): Promise<void> {
+    return (this.#closing ??= this.#close());
+  }
+
+  async #close(): Promise<void> {
     this.#calls.closeRequested.abort(new ClerkError("CLOSED", "the Clerk was closed"));
+    const { environment, unsettled } = this.#calls;
+    if (unsettled.length > 0) await settleWithin(environment, maxFlushMs, unsettled);
     if (!this.#leases.isIdle) await this.#leases.close();
     this.#calls.close();
   }

@@ -33,7 +33,7 @@ export const clerkErrorCodes = {
   FUTURE_REVISION: "revision is in the future",
   /** The operation is unavailable in C++-compatible mode, at the current cluster version, or with a custom state machine. */
   NOT_SUPPORTED: "not supported by the cluster",
-  /** The queue already holds `maxQueuedCalls` calls, or too many calls are pending on a replica. */
+  /** Too many calls are pending on a replica. */
   OVERLOADED: "call queue is full",
   /** The user lacks the required permission, or the client has not authenticated. */
   PERMISSION_DENIED: "permission denied",

@@ -86,7 +86,7 @@ export async function readValues(
   while (values.length < keys.length) {
     const reads = takeBatch(keys, values.length, calls.maxBytes);
     const request = { reads, revision, valuesOnly: true, ...source };
-    const reply = await calls.read("getMany", request, sharing);
+    const reply = await calls.read("getMany", request, sharing, keys);
     revision = reply.revision;
     for (const { entries, more } of reply.results) {
       // The reply was truncated before this key.

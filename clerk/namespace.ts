@@ -30,6 +30,7 @@ import type { LeaseManager } from "./locks/leaseManager.js";
 import { lock, tryLock, withLock, type Held, type Lock, type LockOptions } from "./locks/lock.js";
 import { QueueClient } from "./locks/queueClient.js";
 import { getQueueName } from "./locks/waitQueue.js";
+import { listNamedKeys } from "./pendingKeys.js";
 import {
   addOperation,
   appendOperation,
@@ -134,7 +135,7 @@ export class Namespace<In = string | Uint8Array, Out = string> {
     return this.#calls.clock;
   }
 
-  /** Aborted once the Clerk is closed. */
+  /** Aborted as soon as the Clerk's `close` is called. */
   get closed(): AbortSignal {
     return this.#calls.closeRequested.signal;
   }
@@ -519,7 +520,8 @@ export class Namespace<In = string | Uint8Array, Out = string> {
     options: ReadOptions | undefined,
     valuesOnly = false,
   ): Promise<KvReply> {
-    if (options === undefined) return this.#calls.read(name, { reads, valuesOnly });
+    const keys = listNamedKeys(reads);
+    if (options === undefined) return this.#calls.read(name, { reads, valuesOnly }, options, keys);
     checkOptions(name, options, readOptionNames);
     const request = {
       reads,
@@ -527,7 +529,7 @@ export class Namespace<In = string | Uint8Array, Out = string> {
       revision: checkRevision(options),
       ...toReadSource(options),
     };
-    return this.#calls.read(name, request, options);
+    return this.#calls.read(name, request, options, keys);
   }
 }
 

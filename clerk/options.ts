@@ -19,11 +19,9 @@ export const clerkDefaults = {
   maxBackoffMs: 250,
   /**
    * Maximum number of reads that await a reply. It also limits the number of writes per batch, which never exceeds
-   * 1,024. Additional calls are queued in order.
+   * 1,024. Any number of additional calls are queued in order, until their deadlines.
    */
   maxCallsInFlight: 1024,
-  /** Maximum number of queued reads, and of queued writes. Additional calls fail with OVERLOADED. */
-  maxQueuedCalls: 65_536,
 };
 
 /** A Clerk's timeouts and limits. Each must be greater than 0. */

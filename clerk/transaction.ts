@@ -24,6 +24,7 @@ import {
 } from "./list.js";
 import type { Lease } from "./locks/lease.js";
 import type { Held } from "./locks/lock.js";
+import { listNamedKeys } from "./pendingKeys.js";
 import { toBytes, type KeyValue, type Key, type KeyRange, type View } from "./view.js";
 import { equalBytes, noBytes } from "../lib/bytes.js";
 
@@ -320,11 +321,7 @@ export class Transaction<
     const { compares, operations, otherwise } = steps;
     const isReadOnly = compares.length === 0 && operations.length > 0 && operations.every(isRead);
     const reply = isReadOnly
-      ? await this.#calls.read(
-          "transaction",
-          { reads: operations.map(({ read }) => read!) },
-          shared,
-        )
+      ? await this.#readOnly(operations, shared)
       : await this.#calls.write(
           "transaction",
           { compares, operations, otherwise: otherwise?.operations },
@@ -352,6 +349,11 @@ export class Transaction<
         "a transaction was awaited or returned from an async function without being committed: end it with .commit()",
       );
     };
+  }
+
+  #readOnly(operations: readonly Operation[], options: CallOptions): Promise<KvReply> {
+    const reads = operations.map(({ read }) => read!);
+    return this.#calls.read("transaction", { reads }, options, listNamedKeys(reads));
   }
 
   #add(operation: Operation): this {

@@ -3,7 +3,7 @@ import { toLatin1 } from "../lib/bytes.js";
 import { delay } from "../lib/environment.js";
 import { OperationKind, Outcome, Relation, Target, type KvReply } from "../proto/keyValue.js";
 import type { CallOptions } from "./call.js";
-import { ClerkError, type ClerkErrorCode } from "./clerkError.js";
+import type { ClerkError, ClerkErrorCode } from "./clerkError.js";
 import type { Calls } from "./calls.js";
 
 /** The options of `Namespace.add` and `Namespace.update`. */
@@ -52,11 +52,12 @@ export class Updates {
 
   /** Resolves once the last call of `change` is known to have seen the current value. */
   update(key: Uint8Array, change: UpdateFunction, options: UpdateOptions = {}): Promise<void> {
-    return new Promise((resolve, reject) => {
+    const result = new Promise<void>((resolve, reject) => {
       const update = { change, options: this.#calls.withSharedDeadline(options), resolve, reject };
       if ((options.timeoutMs ?? options.signal) === undefined) this.#join(key, update);
       else void this.#applyBatch(key, [update], null);
     });
+    return this.#calls.track(result);
   }
 
   #join(key: Uint8Array, update: Update): void {
@@ -65,8 +66,7 @@ export class Updates {
     if (waiting === undefined) {
       this.#waiting.set(name, [update]);
       inBackground(() => void this.#drain(key, name));
-    } else if (waiting.length < this.#calls.options.maxQueuedCalls) waiting.push(update);
-    else throw new ClerkError("OVERLOADED", "too many queued updates for this key");
+    } else waiting.push(update);
   }
 
   async #drain(key: Uint8Array, name: string): Promise<void> {

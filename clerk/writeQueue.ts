@@ -142,9 +142,7 @@ export class WriteQueue {
   }
 
   /** @param write the request of `call`. */
-  run(call: Call, write: Write): Promise<KvReply | Failure> | Failure {
-    const { maxCallsInFlight, maxQueuedCalls } = this.#config.options;
-    if (this.#writeCount >= maxCallsInFlight + maxQueuedCalls) return new Failure("OVERLOADED");
+  run(call: Call, write: Write): Promise<KvReply | Failure> {
     return new Promise((resolve) => {
       const settle = (result: KvReply | Failure): void => {
         call.wake = undefined;

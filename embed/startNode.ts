@@ -3,6 +3,7 @@ import { type Login } from "../clerk/login.js";
 import { type ClerkOptions } from "../clerk/options.js";
 import type { SettingsOf } from "../cluster/settings.js";
 import type { kvTables } from "../kvserver/settings.js";
+import { listenToAbort, stopListeningToAbort } from "../lib/abortListeners.js";
 import { NetworkLink } from "./networkLink.js";
 import { LocalClerk } from "./localClerk.js";
 import { DirectoryLink } from "./directoryLink.js";
@@ -33,7 +34,7 @@ export interface StoreSettings extends SettingsOf<typeof kvTables> {}
 export interface StartNodeOptions extends EmbedOptions<StoreSettings> {
   /** Options of `node.clerk`. */
   readonly clerk?:
-    | (Partial<Pick<ClerkOptions, "timeoutMs" | "maxCallsInFlight" | "maxQueuedCalls">> & {
+    | (Partial<Pick<ClerkOptions, "timeoutMs" | "maxCallsInFlight">> & {
         /** See `ClerkSettings.clock`. */
         readonly clock?: Clock | undefined;
         /**
@@ -48,7 +49,6 @@ export interface StartNodeOptions extends EmbedOptions<StoreSettings> {
 const clerkOptionNames = {
   timeoutMs: true,
   maxCallsInFlight: true,
-  maxQueuedCalls: true,
   clock: true,
   login: true,
 } as const;
@@ -129,21 +129,28 @@ const nodesByCalls = new WeakMap<object, EmbeddedNode>();
 export class EmbeddedNode extends PublicHandle {
   /**
    * A client that talks to this instance's node, which forwards to the leader. It is closed with this object, which
-   * releases its locks. If the node fails, its calls reject with CLOSED.
+   * finishes its writes and releases its locks. If the node fails, its calls reject with CLOSED.
    *
    * Leases and locks are renewed from the application's thread, so they expire if it blocks for about their TTL.
    */
   readonly clerk: Clerk;
+  readonly #nodeStopping: AbortSignal;
 
   /** @internal */
   constructor(link: ClusterLink, clerk: Clerk) {
     super(link);
     this.clerk = clerk;
+    this.#nodeStopping = link.stopping;
     nodesByCalls.set(getInternals(clerk).calls, this);
   }
 
   protected override closeClients(): Promise<void> {
-    return this.clerk.close();
+    const closing = this.clerk.close();
+    // A node that stops before its Clerk is closed has failed, so waiting for the writes would be in vain.
+    const listener = { onAbort: () => getInternals(this.clerk).calls.close() };
+    if (this.#nodeStopping.aborted) listener.onAbort();
+    listenToAbort(this.#nodeStopping, listener);
+    return closing.finally(() => stopListeningToAbort(this.#nodeStopping, listener));
   }
 
   protected override wakeClients(): void {

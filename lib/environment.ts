@@ -72,3 +72,15 @@ export function keepProcessAlive<Result>(work: Promise<Result>): Promise<Result>
   const timer = setInterval(() => {}, maxTimerMs);
   return work.finally(() => clearInterval(timer));
 }
+
+/** Waits until all `promises` have settled, but for at most `ms`. Never rejects. */
+export function settleWithin(
+  environment: Pick<Environment, "setTimer">,
+  ms: number,
+  promises: Iterable<Promise<unknown>>,
+): Promise<void> {
+  return new Promise((resolve) => {
+    const cancelTimer = environment.setTimer(ms, resolve);
+    void Promise.allSettled(promises).then(() => resolve(cancelTimer()));
+  });
+}

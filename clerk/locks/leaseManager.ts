@@ -1,4 +1,4 @@
-import { type Timer, maxTimerMs } from "../../lib/environment.js";
+import { maxTimerMs, settleWithin, type Timer } from "../../lib/environment.js";
 import { OperationKind, Outcome, type KeepAliveReply, type KvReply } from "../../proto/keyValue.js";
 import { replicated } from "../../proto/limits.js";
 import type { Calls, Steps } from "../calls.js";
@@ -161,13 +161,7 @@ export class LeaseManager implements LeaseKeeper {
     this.#closed = true;
     const reason = new ClerkError("CLOSED", "lease revoked");
     for (const lease of this.#kept) void lease.revoke(reason);
-    await new Promise<void>((resolve) => {
-      const cancelTimer = this.#calls.environment.setTimer(maxCloseMs, resolve);
-      void Promise.all(this.#revocations).then(() => {
-        cancelTimer();
-        resolve();
-      });
-    });
+    await settleWithin(this.#calls.environment, maxCloseMs, this.#revocations);
   }
 
   // --- helpers

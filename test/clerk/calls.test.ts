@@ -311,20 +311,19 @@ describe("concurrency limits", () => {
     expect(nodes[0]!.requests.map((request) => request.key)).toEqual(["a", "b", "c", "d"]);
   });
 
-  it.each(["delete", "has"] as const)("rejects a %s beyond maxQueuedCalls", async (method) => {
-    const { clerk, nodes } = await openedHarness(1, { maxCallsInFlight: 1, maxQueuedCalls: 2 });
-    const calls = ["a", "b", "c"].map((key) => clerk[method](key));
-    const failure = await getFailure(clerk[method]("d"));
-    expect(failure).toMatchObject({ code: "OVERLOADED", mayHaveHappened: false });
-    for (let left = 3; left > 0; left--) {
-      nodes[0]!.only.reply("OK");
-      await settled();
-    }
-    await Promise.all(calls);
-  });
+  it.each(["delete", "has"] as const)(
+    "leave a burst of %s calls to their deadlines",
+    async (method) => {
+      const { clerk, clock } = await openedHarness(1, { maxCallsInFlight: 1 });
+      for (let i = 0; i < 70_000; i++) void clerk[method](`${i}`);
+      const last = getFailure(clerk[method]("last", { timeoutMs: 10 }));
+      await clock.advance(50);
+      expect(await last).toMatchObject({ code: "TIMEOUT", mayHaveHappened: false });
+    },
+  );
 
   it("lets reads overtake writes that wait for a session", async () => {
-    const { clerk, nodes } = knownHarness(1, { maxCallsInFlight: 2, maxQueuedCalls: 2 });
+    const { clerk, nodes } = knownHarness(1, { maxCallsInFlight: 2 });
     const puts = [clerk.put("a", "1"), clerk.put("b", "1")];
     const get = clerk.get("c");
     nodes[0]!.open[1]!.reply("ErrNoKey");

@@ -72,7 +72,6 @@ describe("a lock's abort signal", () => {
   it("is not aborted when the Clerk is overloaded", async () => {
     const client = cluster.client({
       maxCallsInFlight: 1,
-      maxQueuedCalls: 10,
       timeoutMs: Infinity,
     });
     const lock = await cluster.wait(client.clerk.lock("x"));
@@ -83,12 +82,11 @@ describe("a lock's abort signal", () => {
     await cluster.wait(Promise.all(gets));
   });
 
-  it("is not aborted when the queue of writes is full", async () => {
-    const client = cluster.client({ maxCallsInFlight: 1, maxQueuedCalls: 20, timeoutMs: Infinity });
+  it("is not aborted when the queue of writes is long", async () => {
+    const client = cluster.client({ maxCallsInFlight: 1, timeoutMs: Infinity });
     const lock = await cluster.wait(client.clerk.lock("x"));
     client.latencyMs = 900;
     const puts = Array.from({ length: 21 }, () => client.clerk.put("x", "1"));
-    await expect(client.clerk.put("x", "1")).rejects.toMatchObject({ code: "OVERLOADED" });
     await cluster.clock.advance(40_000);
     expect(lock.signal.aborted).toBe(false);
     await cluster.wait(Promise.all(puts));

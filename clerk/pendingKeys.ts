@@ -1,0 +1,77 @@
+import { toLatin1 } from "../lib/bytes.js";
+import { LinkedList } from "../lib/linkedList.js";
+import type { Range, Txn } from "../proto/keyValue.js";
+import type { Init } from "../proto/keyValueCodecs.js";
+import { none } from "../proto/keyValueParts.js";
+import type { Call } from "./call.js";
+
+/** A write that has not settled, or a function that resumes a read. */
+type Entry = "write" | (() => void);
+
+/**
+ * Lets a Clerk read its own writes. Each key with pending writes has a queue of those writes and of the reads behind
+ * them. Remembering only the last write would not do, because it may be canceled while an earlier one is in flight.
+ */
+export class PendingKeys {
+  readonly #queues = new Map<string, LinkedList<Entry>>();
+
+  /** Returns the function to call when the write has settled. */
+  addWrite(steps: Init<Txn>): () => void {
+    const removals = listWrittenKeys(steps).map((key) => this.#add(toLatin1(key), "write"));
+    return () => removals.forEach((remove) => remove());
+  }
+
+  /** Resolves when the writes of `keys` so far have settled, or `call` has stopped. Undefined if there are none. */
+  waitForWrites(call: Call, keys: readonly Uint8Array[]): Promise<void> | undefined {
+    if (this.#queues.size === 0) return undefined;
+    const names = keys.map(toLatin1).filter((name) => this.#queues.has(name));
+    if (names.length === 0) return undefined;
+    return new Promise((resolve) => {
+      const removals = new Set<() => void>();
+      for (const name of names) {
+        const remove = this.#add(name, () => {
+          removals.delete(remove);
+          if (removals.size === 0) resolve();
+        });
+        removals.add(remove);
+      }
+      call.wake = () => {
+        for (const remove of removals) remove();
+        resolve();
+      };
+    });
+  }
+
+  /** Returns a function that removes the entry, and resumes the reads that then have no write ahead of them. */
+  #add(name: string, entry: Entry): () => void {
+    const queue = this.#queues.get(name) ?? new LinkedList();
+    if (queue.size === 0) this.#queues.set(name, queue);
+    const link = queue.add(entry);
+    return () => {
+      queue.remove(link);
+      for (let first = queue.first; first !== null && first.item !== "write"; first = queue.first) {
+        queue.remove(first);
+        first.item();
+      }
+      if (queue.size === 0) this.#queues.delete(name);
+    };
+  }
+}
+
+/** Collects the single keys that either branch may write. */
+function listWrittenKeys(
+  { operations = none, otherwise = none }: Init<Txn>,
+  keys: Uint8Array[] = [],
+): Uint8Array[] {
+  for (const branch of [operations, otherwise])
+    for (const { key, end, txn } of branch) {
+      if (txn) listWrittenKeys(txn, keys);
+      else if (key !== undefined && end === undefined) keys.push(key);
+    }
+  return keys;
+}
+
+/** Returns the keys of the reads that are not ranges. */
+export function listNamedKeys(reads: readonly Init<Range>[]): Uint8Array[] {
+  return reads.filter(({ end }) => !end?.length).map(({ key }) => key!);
+}
