@@ -1,3 +1,4 @@
+import { isDeepStrictEqual } from "node:util";
 import { isMap, isPromise, isSet } from "node:util/types";
 import { isUtf8 } from "node:buffer";
 import { invalidArgument } from "./clerkError.js";
@@ -51,7 +52,10 @@ interface Validation<Out> {
   }[];
 }
 
-/** Values are stored as JSON. They are validated only with a `schema`: before each write, and after each read. */
+/**
+ * Values are stored as JSON. A `schema` parses each value that is written, and its result is stored. It also parses each
+ * value that is read, so a write is rejected if parsing its result again would change it.
+ */
 export function json<In, Out = In>(schema?: Schema<In, Out>): ValueCodec<In, Out> {
   if (schema !== undefined && typeof schema?.["~standard"]?.validate !== "function")
     throw invalidArgument("expected a Standard Schema, such as one of zod or valibot");
@@ -59,16 +63,36 @@ export function json<In, Out = In>(schema?: Schema<In, Out>): ValueCodec<In, Out
     schema ? validate(schema, JSON.parse(encoded)) : (JSON.parse(encoded) as Out);
   return {
     encode(value) {
-      const encoded = JSON.stringify(value) as string | undefined;
-      if (encoded === undefined) throw new TypeError("value is not JSON-serializable");
-      // `JSON.stringify` is slow with a replacer, so run this check only on values that may fail it.
-      if (isPromise(value) || encoded.includes("{}")) JSON.stringify(value, rejectOpaque);
-      // Validate the encoded form too, because readers get that instead of `value`: a Date, for example, becomes a string.
-      if (schema) parse(encoded);
-      return encoded;
+      const input = stringify(value);
+      if (!schema) return input;
+      // The schema gets the JSON form, as it will for a reader: a Date, for example, has become a string.
+      const parsed = parse(input);
+      try {
+        const stored = stringify(parsed);
+        if (stored === input || isSameJson(stored, stringify(parse(stored)))) return stored;
+      } catch (cause) {
+        throw new TypeError(unstableText, { cause });
+      }
+      throw new TypeError(unstableText);
     },
     decode: (value) => parse(text.decode(value)),
   };
+}
+
+const unstableText =
+  "the schema's result would not read back unchanged: move its transform to a codec (withCodec), or for a job, to the handler";
+
+function stringify(value: unknown): string {
+  const encoded = JSON.stringify(value) as string | undefined;
+  if (encoded === undefined) throw new TypeError("value is not JSON-serializable");
+  // `JSON.stringify` is slow with a replacer, so run this check only on values that may fail it.
+  if (isPromise(value) || encoded.includes("{}")) JSON.stringify(value, rejectOpaque);
+  return encoded;
+}
+
+/** Ignores the order of properties. */
+function isSameJson(a: string, b: string): boolean {
+  return a === b || isDeepStrictEqual(JSON.parse(a), JSON.parse(b));
 }
 
 /** Rejects the values that `JSON.stringify` would silently turn into `{}`. */

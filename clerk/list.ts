@@ -2,6 +2,7 @@ import { equalBytes, noBytes } from "../lib/bytes.js";
 import type { OptionNames } from "../lib/optionNames.js";
 import {
   endOfKeys,
+  isBeforeEnd,
   keyAfter,
   type KvEntry,
   type KvReply,
@@ -154,7 +155,7 @@ export class Pages implements ItemSource<KvEntry> {
     this.#source = toReadSource(options);
     this.revision = revision;
     this.#reads = reads;
-    this.#next = this.#page();
+    this.#next = reads.length > 0 ? this.#page() : null;
   }
 
   async next(): Promise<readonly KvEntry[] | null> {
@@ -211,10 +212,21 @@ function getRemainingRange(read: RangeToRead, entries: readonly KvEntry[]): Rang
   const { limit: whole = 0 } = read;
   if (whole > 0 && whole <= entries.length) return null;
   const limit = whole === 0 ? undefined : whole - entries.length;
-  if (read.reverse !== true) return { ...read, limit, key: keyAfter(last.key) };
-  // A reverse read continues below `last.key`. If that is "\0", it can't be the range's end, where "\0" means unbounded.
+  return skipThrough({ ...read, limit }, last.key);
+}
+
+/** Returns the part of a range that is read after the key `cursor`, or null if there is none. */
+export function skipThrough(read: RangeToRead, cursor: Uint8Array): RangeToRead | null {
+  const order = Buffer.compare(cursor, read.key);
+  if (read.reverse !== true) {
+    if (order < 0) return read;
+    return isBeforeEnd(cursor, read) ? { ...read, key: keyAfter(cursor) } : null;
+  }
+  if (order <= 0) return null;
+  if (!isBeforeEnd(cursor, read)) return read;
+  // A reverse read continues below `cursor`. If that is "\0", it can't be the range's end, where "\0" means unbounded.
   // The only key below it is the empty key, so read just that key.
-  return { ...read, limit, end: equalBytes(last.key, endOfKeys) ? noBytes : last.key };
+  return { ...read, end: equalBytes(cursor, endOfKeys) ? noBytes : cursor };
 }
 
 /** Returns the parts of a range in the order in which they are read. */

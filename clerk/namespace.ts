@@ -1,4 +1,4 @@
-import { formatValue } from "../lib/errors.js";
+import { formatValue, getErrorCode } from "../lib/errors.js";
 import { noBytes, toLatin1 } from "../lib/bytes.js";
 import type { OptionNames } from "../lib/optionNames.js";
 import {
@@ -16,10 +16,11 @@ import { ItemStream, type ItemSource } from "./itemStream.js";
 import { json, text, type Schema, type ValueCodec } from "./codecs.js";
 import { checkOptions, checkInteger, ClerkError, invalidArgument, rethrow } from "./clerkError.js";
 import {
-  readSettingNames,
   Pages,
   rangeReads,
+  readSettingNames,
   readValues,
+  skipThrough,
   toReadSource,
   type ReadSettings,
   type ReadSource,
@@ -53,7 +54,7 @@ export interface WriteResult {
   readonly revision: number;
 }
 
-/** The result of `Namespace.delete` and `deleteRange`. Deleting nothing is not an error. */
+/** The result of `Namespace.deleteRange`. Deleting nothing is not an error. */
 export interface DeleteResult extends WriteResult {
   /** Number of keys deleted. */
   readonly count: number;
@@ -96,10 +97,16 @@ const readOptionNames: OptionNames<ReadOptions> = {
 export interface ListOptions extends ReadOptions, ReadSettings {
   /** Do not transfer the values; `value` is then undefined. Default: false. */
   readonly keysOnly?: boolean | undefined;
+  /**
+   * Continues after this key, or before it with `reverse`: pass the last key of the previous page. The key need not
+   * exist, and never widens the range. Default: from the beginning.
+   */
+  readonly after?: Key | undefined;
 }
 
 const listOptionNames: OptionNames<ListOptions> = {
   keysOnly: "boolean",
+  after: true,
   ...readSettingNames,
   ...readOptionNames,
 };
@@ -146,7 +153,8 @@ export class Namespace<In = string | Uint8Array, Out = string> {
   }
 
   /**
-   * Returns a nested namespace whose values are JSON. Give the type, or a schema that validates every write and read.
+   * Returns a nested namespace whose values are JSON. Give the type, or a schema that parses every write and read.
+   * The schema's result is what is stored.
    *
    * ```ts
    * const users = clerk.json<User>("user/");
@@ -154,7 +162,7 @@ export class Namespace<In = string | Uint8Array, Out = string> {
    * ```
    */
   json<Value, Parsed = Value>(
-    prefix: Key = "",
+    prefix: Key,
     schema?: Schema<Value, Parsed>,
   ): Namespace<Value, Parsed> {
     return this.namespace(prefix).withCodec(json(schema));
@@ -245,13 +253,13 @@ export class Namespace<In = string | Uint8Array, Out = string> {
   }
 
   /**
-   * Atomically replaces the value of `key` with the result of `change`, and returns that result. On a write conflict,
+   * Atomically replaces the value of `key` with the result of `change`, and returns what was stored. On a conflict,
    * `change` is called again with the newer value. It receives undefined for a missing key, and may return undefined to
    * leave the key unchanged, or `deleteKey`. If `change` throws, the update rejects with that error. If `change` saw an
    * outdated value, whatever it returned or threw is discarded, and it is called again.
    *
    * ```ts
-   * await clerk.json<number>().update("stock", (stock = 0) => stock + 12);
+   * await clerk.json<number>("stock/").update("apples", (stock = 0) => stock + 12);
    * ```
    *
    * Concurrent updates of one key by this Clerk are batched into one transaction, so other clients may see only the
@@ -261,18 +269,20 @@ export class Namespace<In = string | Uint8Array, Out = string> {
     key: Key,
     change: (value: Out | undefined) => In | undefined | typeof deleteKey,
     options?: UpdateOptions,
-  ): Promise<In | undefined> {
+  ): Promise<Out | undefined> {
     checkOptions("update", options, updateOptionNames);
     if (options?.ttlMs !== undefined) checkInteger(options.ttlMs, 1, "ttlMs");
     const caller = new AsyncResource("mprpc-raft.update");
-    let outcome!: { result: In | undefined } | { error: unknown };
+    let outcome!: { result: Out | undefined } | { error: unknown };
+    // Copy the bytes, because the application may mutate them and other updates share the same value.
+    const decode = (value: Uint8Array): Out => this.#view.decode(key, Buffer.from(value));
     const changeBytes = (value: Uint8Array | undefined): Uint8Array | undefined => {
       try {
-        // Copy the bytes, because `change` may mutate them and other updates share the same value.
-        const result = change(value && this.#view.decode(key, Uint8Array.from(value)));
-        outcome = { result: result === deleteKey ? undefined : result };
-        if (result === deleteKey) return undefined;
-        return result === undefined ? value : this.#view.encode(key, result);
+        const result = change(value && decode(value));
+        const stored =
+          result === undefined || result === deleteKey ? undefined : this.#view.encode(key, result);
+        outcome = { result: stored && decode(stored) };
+        return result === undefined ? value : stored;
       } catch (error) {
         outcome = { error };
         return value;
@@ -288,8 +298,13 @@ export class Namespace<In = string | Uint8Array, Out = string> {
     return "error" in outcome ? rethrow(outcome.error) : outcome.result;
   }
 
-  /** Deletes `key`. */
-  async delete(key: Key, options?: CallOptions): Promise<DeleteResult> {
+  /** Deletes `key`, and returns whether it existed. Of several concurrent calls, at most one returns true. */
+  async delete(key: Key, options?: CallOptions): Promise<boolean> {
+    return (await this.deleteWithResult(key, options)).count > 0;
+  }
+
+  /** For the command line, which also prints the revision. @internal */
+  async deleteWithResult(key: Key, options?: CallOptions): Promise<DeleteResult> {
     checkOptions("delete", options, callOptionNames);
     const operations = [{ kind: OperationKind.delete, key: this.#view.key(key) }];
     return toDeleteResult(await this.#calls.write("delete", { operations }, options));
@@ -380,8 +395,8 @@ export class Namespace<In = string | Uint8Array, Out = string> {
    * const newest = await clerk.list({ prefix: "log/" }, { reverse: true, limit: 10 }).toArray();
    * ```
    *
-   * A slow iteration under heavy write load may fail with COMPACTED. An undecodable value does not stop the iteration:
-   * see `KeyValue.error`.
+   * A slow iteration under heavy write load may fail with COMPACTED: continue with `after`. An undecodable value does
+   * not stop the iteration: see `KeyValue.error`.
    */
   list(
     range: KeyRange | undefined,
@@ -396,9 +411,12 @@ export class Namespace<In = string | Uint8Array, Out = string> {
     options: ListOptions = {},
   ): ItemStream<KeyValue<Out>> | ItemStream<KeyValue<undefined>> {
     checkOptions("list", options, listOptionNames);
-    const { keysOnly = false } = options;
+    const { keysOnly = false, after } = options;
     const revision = checkRevision(options) ?? 0;
-    const reads = rangeReads(this.#view, range, options).map((read) => ({ ...read, keysOnly }));
+    const cursor = after === undefined ? undefined : this.#view.key(after, "after");
+    const reads = rangeReads(this.#view, range, options)
+      .flatMap((read) => (cursor ? (skipThrough(read, cursor) ?? []) : read))
+      .map((read) => ({ ...read, keysOnly }));
     const pages = new Pages(this.#calls, reads, revision, options);
     const view = this.#view;
     return keysOnly
@@ -588,8 +606,19 @@ function resultCompacted(name: string): ClerkError {
 
 function mapped<From, To>(source: ItemSource<From>, map: (item: From) => To): ItemSource<To> {
   return {
-    next: async () => (await source.next())?.map(map) ?? null,
+    next: async () => (await source.next().catch(adviseCursor))?.map(map) ?? null,
     end: () => source.end(),
     shareDeadline: () => source.shareDeadline?.(),
   };
+}
+
+function adviseCursor(error: unknown): never {
+  if (getErrorCode(error) !== "COMPACTED") throw error;
+  const advice =
+    "to continue at the latest revision, call list again with the last key as the option `after`";
+  throw new ClerkError(
+    "COMPACTED",
+    `the list's revision has left the history; ${advice}`,
+    error as ClerkError,
+  );
 }

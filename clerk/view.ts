@@ -126,7 +126,9 @@ export class View<In, Out> {
     const { prefix, from, to } = target;
     // Otherwise a mistake such as `{ prefix: undefined }` would delete all keys.
     if ((prefix === undefined) === (from === undefined && to === undefined))
-      throw invalidArgument("a range requires either `prefix`, or `from` and/or `to`");
+      throw invalidArgument(
+        "a range requires either `prefix`, or `from` and/or `to`; to continue a list, pass its option `after`",
+      );
     if (prefix !== undefined) return prefixRange(this.key(prefix, "prefix"));
     const end = to === undefined ? prefixRange(this.#prefix).end : this.#end(to);
     return { key: this.key(from === undefined ? noBytes : from, "from"), end };

@@ -97,6 +97,10 @@ export const embedOptionNames: OptionNames<EmbedOptions> = {
 /** Checks the options that don't depend on the stored data, and ignores unknown ones. @throws ConfigError, StorageError */
 export function resolveOptions(options: EmbedOptions<object>): WorkerOptions {
   const { dataDir, secret, certs, settings = {}, log } = options;
+  if (dataDir === ":memory:") {
+    const problem = `":memory:" is not supported: for a temporary store, use startTestCluster from "mprpc-raft/testing"`;
+    throw new ConfigError("dataDir", 0, problem);
+  }
   const levels = ["debug", "info", "warn", "error"] as const;
   if (log !== undefined && levels.some((level) => typeof log?.[level] !== "function"))
     throw new ConfigError("log", 0, `expected an object with the methods ${levels.join(", ")}`);

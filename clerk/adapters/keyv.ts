@@ -7,6 +7,7 @@ import { EventEmitter } from "node:events";
 import { checkOptions } from "../clerkError.js";
 import { type CallOptions, type Clerk, type Key, type Namespace } from "../index.js";
 import type { OptionNames } from "../../lib/optionNames.js";
+import { scan } from "../scan.js";
 import { toLimits } from "./timeout.js";
 
 /** Options of the `KeyvClerk` constructor. */
@@ -87,8 +88,7 @@ export class KeyvClerk extends EventEmitter {
 
   /** Deletes `key`, and returns whether it existed. */
   async delete(key: string): Promise<boolean> {
-    const { count } = await this.#entries.delete(key, this.#limits);
-    return count > 0;
+    return this.#entries.delete(key, this.#limits);
   }
 
   /** Returns whether all keys existed, as Keyv 5 requires. Keyv 6 reports this one result for every key. */
@@ -113,7 +113,7 @@ export class KeyvClerk extends EventEmitter {
 
   /** Yields the keys and serialized values of the current namespace, in key order. `timeoutMs` applies to each page. */
   async *iterator(): AsyncGenerator<[key: string, value: string], void> {
-    for await (const { key, value } of this.#entries.list(undefined, this.#limits))
+    for await (const { key, value } of scan(this.#entries, { prefix: "" }, this.#limits))
       yield [key, value];
   }
 

@@ -2,6 +2,7 @@ import { KiB } from "../../lib/bytes.js";
 import { formatValue, getErrorMessage } from "../../lib/errors.js";
 import { checkInteger, checkOptions, ClerkError, invalidArgument } from "../clerkError.js";
 import { json, type CallOptions, type KeyRange, type Schema, type ValueCodec } from "../index.js";
+import { scan } from "../scan.js";
 import {
   createId,
   createPosition,
@@ -87,7 +88,7 @@ export class Queue<In = unknown, Out = In> {
   /**
    * Creates a handle to the queue, without contacting the cluster. A queue exists while it has jobs or workers.
    * @param name the queue's name, which must not contain "/".
-   * @param schema validates each message when it is enqueued, and again when it is delivered.
+   * @param schema parses each message when it is enqueued. Its result is stored, and must parse unchanged on delivery.
    */
   constructor(namespace: AnyNamespace, name: string, schema?: Schema<In, Out>) {
     checkNamespace(namespace);
@@ -188,7 +189,7 @@ export class Queue<In = unknown, Out = In> {
    * during the iteration is skipped.
    */
   async *jobs(state: JobState, options?: CallOptions): AsyncGenerator<JobInfo> {
-    const lists = this.#getRanges(state).map((range) => this.#store.list(range, options));
+    const lists = this.#getRanges(state).map((range) => scan(this.#store, range, options));
     for await (const position of mergePositions(lists)) {
       const keys = getKeys(position);
       const steps = this.#store.transaction().read(keys.message).read(keys.record).read(keys.claim);

@@ -77,7 +77,7 @@ export async function del(context: KvContext): Promise<number> {
   const { clerk, values } = context;
   const deleted = await (values.prefix
     ? clerk.deleteRange(parsePrefix(context))
-    : clerk.delete(parseKey(context)));
+    : clerk.deleteWithResult(parseKey(context)));
   return printResult(context, deleted, `${deleted.count}\n`);
 }
 

@@ -32,7 +32,7 @@ async function expectOrder(clerk: Clerk, fault: () => Promise<unknown>): Promise
       keys.touch("a", 3_600_000),
       keys.append("c", "1"),
       keys.add("d", 1),
-      keys.json().put("e", {}),
+      keys.json("").put("e", {}),
       keys.transaction().put("f", "1").read("f").commit(),
       keys.delete("b"),
       keys.deleteRange({ prefix: "c" }),

@@ -261,11 +261,14 @@ describe("an AbortSignal", () => {
 });
 
 describe("close", () => {
+  /** No retry or probe starts while `close` waits for the writes. */
+  const patient = { attemptTimeoutMs: 10_000, silenceMs: Infinity };
+
   it("rejects in-flight, queued and later calls", async () => {
-    const { clerk, nodes, clock } = await openedHarness(1, { maxCallsInFlight: 1 });
+    const { clerk, nodes, clock } = await openedHarness(1, { ...patient, maxCallsInFlight: 1 });
     const flying = getFailure(clerk.put("a", "1"));
     const waiting = getFailure(clerk.put("b", "1"));
-    await clerk.close();
+    await Promise.all([clerk.close(), clock.advance(5_000)]);
     await clerk.close();
     expect(await flying).toMatchObject({ code: "CLOSED", mayHaveHappened: true });
     expect(await waiting).toMatchObject({ code: "CLOSED", mayHaveHappened: false });
@@ -277,9 +280,9 @@ describe("close", () => {
   });
 
   it("cancels an in-flight OpenSession", async () => {
-    const { clerk, nodes, clock } = knownHarness(1);
+    const { clerk, nodes, clock } = knownHarness(1, patient);
     const put = getFailure(clerk.put("a", "1"));
-    await clerk.close();
+    await Promise.all([clerk.close(), clock.advance(5_000)]);
     expect(await put).toMatchObject({ code: "CLOSED", mayHaveHappened: false });
     nodes[0]!.only.reply("OK");
     await clock.advance(100_000);

@@ -44,7 +44,7 @@ describe("a write", () => {
   it("that deletes returns the number of deleted keys", () =>
     withStore(async ({ clerk, model }) => {
       for (const key of ["a", "b1", "b2", "b3", "c"]) await clerk.put(key, "1");
-      expect(await clerk.delete("a")).toEqual({ revision: 7, count: 1 });
+      expect(await clerk.delete("a")).toBe(true);
       expect(await clerk.deleteRange({ prefix: "b" })).toEqual({ revision: 8, count: 3 });
       expect(model.data).toEqual({ c: "1" });
     }));
@@ -77,7 +77,7 @@ describe("an invalid argument is rejected before anything is sent:", () => {
         .holding(Promise.resolve() as never)
         .put("x", "1")
         .commit(),
-    "a promise as JSON": (clerk) => clerk.json().put("x", Promise.resolve(1)),
+    "a promise as JSON": (clerk) => clerk.json("").put("x", Promise.resolve(1)),
     "a non-integer amount": (clerk) => clerk.add("x", 1.5),
     "a range without bounds": (clerk) => clerk.deleteRange({ prefix: undefined } as never),
     "a range from null": (clerk) => clerk.deleteRange({ from: null } as never),
@@ -313,7 +313,7 @@ describe("a namespace", () => {
 
   it("encodes and decodes values with a codec", () =>
     withStore(async ({ clerk }) => {
-      const users = clerk.json<{ name: string }>();
+      const users = clerk.json<{ name: string }>("");
       await users.put("1", { name: "Ada" });
       expect(await clerk.get("1")).toBe('{"name":"Ada"}');
       expect(await users.get("1")).toEqual({ name: "Ada" });

@@ -104,15 +104,15 @@ describe("a schema", () => {
     await expect(people.get("ada")).rejects.toMatchObject({ code: "UNDECODABLE" });
   });
 
-  it("determines the types, and transforms each read once", async () => {
-    const lengths = clerk.json(
-      "length/",
-      z.string().transform((each) => each.length),
+  it("determines the types", async () => {
+    const dates = clerk.json(
+      "date/",
+      z.string().transform((each) => new Date(each)),
     );
-    await lengths.put("a", "four");
-    const length = await lengths.get("a");
-    expectTypeOf(length).toEqualTypeOf<number | undefined>();
-    expect(length).toBe(4);
+    await dates.put("a", "1970-01-01");
+    const date = await dates.get("a");
+    expectTypeOf(date).toEqualTypeOf<Date | undefined>();
+    expect(date).toEqual(new Date(0));
   });
 });
 
@@ -139,7 +139,7 @@ it.each([
   ["add", (ttlMs: number) => clerk.add("window/add", 1, { ttlMs })],
   [
     "update",
-    (ttlMs: number) => clerk.json<number>().update("window/update", (n = 0) => n + 1, { ttlMs }),
+    (ttlMs: number) => clerk.json<number>("").update("window/update", (n = 0) => n + 1, { ttlMs }),
   ],
 ])("%s with a TTL counts within a fixed window", async (_name, hit) => {
   const hourMs = 3_600_000;
@@ -169,7 +169,7 @@ it("callbacks and codecs run in their caller's async context, and listeners in n
     Promise.all(names.map((each) => user.run(each, call)));
   const inListener = new Set();
   const other = cluster.clerk().on("connect", () => inListener.add(user.getStore()));
-  const lists = other.json<string[]>();
+  const lists = other.json<string[]>("");
   await asEach(() => lists.update("names", (list = []) => [...list, user.getStore()!]));
   expect((await lists.get("names"))!.sort()).toEqual(names);
   expect(await asEach(() => other.withLock("names", () => user.getStore()))).toEqual(names);

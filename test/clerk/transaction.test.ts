@@ -201,7 +201,7 @@ describe("a transaction", () => {
   it("reports whether it was applied if a value can't be decoded", () =>
     withStore(async ({ clerk, model }) => {
       await clerk.put("a", "no JSON");
-      const data = clerk.json<number>();
+      const data = clerk.json<number>("");
       const failure = await getFailure(
         data.transaction().add("n", 1).readRange({ to: "d" }).commit(),
       );

@@ -35,7 +35,7 @@ it("an update is retried when another client has modified the key", () =>
 it("concurrent updates of one key are all applied, in shared transactions", () =>
   withStore(async (fixture) => {
     const { clerk, model } = fixture;
-    const numbers = clerk.json<number>();
+    const numbers = clerk.json<number>("");
     const add5Times = async (): Promise<void> => {
       for (let n = 0; n < 5; n++) await numbers.update("a", (value = 0) => value + 1);
     };
@@ -55,7 +55,7 @@ it("an update that returns undefined or throws has no effect on the key or other
       }),
       clerk.update("a", () => undefined),
     ]);
-    expect(first).toMatchObject({ value: buffer });
+    expect(first).toMatchObject({ value: "x" });
     expect(second).toMatchObject({ reason: problem });
     expect(third).toMatchObject({ value: undefined });
     expect(model.data).toEqual({ a: "x" });
@@ -77,7 +77,7 @@ it("an update with an oversized value does not fail the other updates", () =>
 it("an update with an async callback is rejected and leaves the value unchanged", () =>
   withStore(async ({ clerk, model }) => {
     await clerk.put("a", "1");
-    const update = clerk.json().update("a", async (value) => Promise.resolve(value));
+    const update = clerk.json("").update("a", async (value) => Promise.resolve(value));
     expect(await getFailure(update)).toMatchObject({ code: "INVALID_ARGUMENT" });
     expect(model.data).toEqual({ a: "1" });
   }));
@@ -137,7 +137,7 @@ it.each<[string, () => string | undefined]>([
 
 it("an update that throws on the speculative result of another update is retried with it", () =>
   withStore(async ({ clerk, model }) => {
-    const stock = clerk.json<number>();
+    const stock = clerk.json<number>("");
     await stock.update("stock", () => 1);
     model.store.put(Buffer.from("stock"), Buffer.from("2"));
     model.store.commit();

@@ -215,7 +215,7 @@ describe("a watch", () => {
     withWatches(async ({ clerk }) => {
       await clerk.put("a", "{");
       await clerk.put("b", "1");
-      const events = clerk.json().watchRange({ prefix: "" }, { initial: true, previous: true });
+      const events = clerk.json("").watchRange({ prefix: "" }, { initial: true, previous: true });
       expect((await events.next()).value).toMatchObject({
         entries: [undecodable("a"), { value: 1 }],
       });

@@ -197,7 +197,7 @@ describe("watch", () => {
     const scripts = spawnKv(["watch", "watched/a", "--json", "--from", `${first.revision}`]);
     await scripts.prints('"value":"1"');
     await clerk.put("watched/a", "2");
-    const { revision } = await clerk.delete("watched/a");
+    const { revision } = await clerk.transaction().delete("watched/a").commit();
     await people.prints("delete");
     await scripts.prints("delete");
     people.child.kill("SIGINT");

@@ -18,7 +18,7 @@ test("a map shows each transaction as a whole, and waits for any revision", asyn
   await eventually("the changes", async () => map.get("a") === 0);
   expect(seen).toEqual(Array.from({ length: 100 }, () => [2, 100]));
   await map.waitFor((await clerk.put("elsewhere", "")).revision);
-  await map.waitFor((await accounts.delete("a")).revision);
+  await map.waitFor((await accounts.transaction().delete("a").commit()).revision);
   expect([...map]).toEqual([["b", 100]]);
   await expect(map.waitFor(1e9, { timeoutMs: 10 })).rejects.toMatchObject({ code: "TIMEOUT" });
   await map.stop();
@@ -65,7 +65,7 @@ test("a registered key returns after a delete and after an outage, until it is s
   const cluster = await startCluster();
   const [fragile, clerk] = [await connectFragile(cluster), cluster.clerk()];
   const task = await register(fragile.clerk, "me", "here", { onError() {} });
-  expect((await clerk.delete("me")).count).toBe(1);
+  expect(await clerk.delete("me")).toBe(true);
   await eventually("the key", () => clerk.has("me"));
   fragile.cut();
   await cluster.advanceTime(60_000);
