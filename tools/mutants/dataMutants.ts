@@ -116,4 +116,20 @@ export const dataMutants: readonly Mutant[] = [
     from: "now.modRevision > compactedRevision",
     to: "now.modRevision >= compactedRevision",
   },
+  {
+    name: "key expiry waits for a full disk",
+    breaks: "overdue keys block all reads while the leader's disk is full",
+    layer: "server",
+    file: "kvserver/requests/keyExpiry.ts",
+    from: 'error === null || error.reason === "diskFull"',
+    to: "error === null",
+  },
+  {
+    name: "key expiry trusts a future confirmation",
+    breaks: "reads return overdue keys after the clock was set back",
+    layer: "server",
+    file: "kvserver/requests/keyExpiry.ts",
+    from: "this.#confirmedMs <= nowMs",
+    to: "true",
+  },
 ];

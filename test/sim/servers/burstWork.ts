@@ -15,7 +15,8 @@ type After = (ms: number, task: () => void) => void;
 
 /**
  * Starts writes without awaiting the earlier ones, and checks that they take effect in the order of their calls. All of
- * them write their number to one private key, so the changes of that key show the order.
+ * them write their number to one private key, so the changes of that key show the order. A read among them must not
+ * miss an earlier write that succeeds.
  */
 export class BurstWork {
   readonly #key: string;
@@ -24,6 +25,8 @@ export class BurstWork {
   readonly #after: After;
   /** Indexed by the number of the write. */
   readonly #reports: Report[] = [];
+  /** For each read: the number of writes that were called before it, and the write that it saw. */
+  readonly #reads: { readonly calledWrites: number; readonly seen: number }[] = [];
 
   constructor(name: string, clerk: Clerk, prng: Prng, after: After) {
     this.#key = `burst/${name}`;
@@ -35,7 +38,11 @@ export class BurstWork {
   /** Resolves when every write of one burst has succeeded or failed. */
   async run(): Promise<void> {
     const length = this.#prng.int(2, maxWritesPerBurst);
-    await Promise.all(Array.from({ length }, () => this.#writeAndRecord()));
+    await Promise.all(
+      Array.from({ length }, () =>
+        this.#prng.chance(0.2) ? this.#readAndRecord() : this.#writeAndRecord(),
+      ),
+    );
   }
 
   /** Checks that each write took effect in its place or never, and as its caller was told. */
@@ -57,6 +64,23 @@ export class BurstWork {
       const actual = revisions.get(number) ?? "not applied";
       if (actual !== report)
         throw new Error(`write ${number} of ${this.#key}: reported ${report}, but was ${actual}`);
+    }
+    for (const { calledWrites, seen } of this.#reads) {
+      const latest = this.#reports
+        .slice(0, calledWrites)
+        .findLastIndex((it) => typeof it === "number");
+      if (seen < latest)
+        throw new Error(`a read of ${this.#key} missed its Clerk's write ${latest}`);
+    }
+  }
+
+  async #readAndRecord(): Promise<void> {
+    const calledWrites = this.#reports.length;
+    try {
+      const value = await this.#clerk.get(this.#key, this.#drawOptions());
+      this.#reads.push({ calledWrites, seen: value ? Number(value.split("#").at(-1)) : -1 });
+    } catch (error) {
+      if (!(error instanceof ClerkError)) throw error;
     }
   }
 

@@ -203,6 +203,23 @@ test("a stale read needs no quorum even if keys are overdue", async () => {
   expect(await isServed(leader(), "last", { stale: true })).toBe(true);
 });
 
+test("a read is served if the disk is too full to log the deletion of overdue keys", async () => {
+  await sleepPastDeadlines();
+  const rejected = { index: -1, term: 0, isLeader: false, rejection: "diskIsLow" } as const;
+  vi.spyOn(Raft.prototype, "start").mockReturnValue(rejected);
+  for (const node of cluster.nodes)
+    expect(await isServed(node, "last", { anyNode: true })).toBe(true);
+});
+
+test("a read finds no overdue key after the clock was set back", async () => {
+  await sleepPastDeadlines();
+  expect(await isServed(leader(), "last", { stale: true })).toBe(false);
+  setWallError(0);
+  await write(putFor("a", 15_000));
+  setWallError(hourMs / 2);
+  expect(await isServed(leader(), "a", { stale: true })).toBe(false);
+});
+
 test("a follower whose wall clock is ahead serves reads, and expires nothing", async () => {
   await start(3);
   await write(putFor("a", 15_000));
