@@ -156,7 +156,18 @@ const replies = {
   WriteBatchReply: {
     ours: writeBatchReplyCodec,
     theirs: generated.WriteBatchReplyCodec,
-    message: fc.record({ ...reply, replies: listOf(fc.record(kvReply)) }),
+    message: fc.record({
+      ...reply,
+      replies: listOf(fc.record(kvReply)),
+      rejections: listOf(
+        fc.record({
+          position: fc.nat(),
+          status: fc.nat(),
+          reason: fc.string(),
+          message: fc.string(),
+        }),
+      ),
+    }),
   },
   ReadReply: {
     ours: readReplyCodec,

@@ -151,7 +151,9 @@ async function mayCall(
       await stream.next();
       stream.cancel();
     } else {
-      await callUnary(channel, method, createRequest(name, keyScope), options);
+      const reply = await callUnary(channel, method, createRequest(name, keyScope), options);
+      const { rejections = [] } = reply as { rejections?: { status: RpcStatus }[] };
+      return !rejections.some(({ status }) => denials.has(status));
     }
     return true;
   } catch (error) {
