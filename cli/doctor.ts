@@ -76,9 +76,11 @@ async function readJobNotes(
 
 function* describeJobs({ queues, schedules, isTruncated }: JobOverview): Generator<string> {
   if (isTruncated) yield "Only some queues and cron jobs were checked, to limit the load";
-  for (const { dead, waiting, workers, listCommand, ...queue } of queues) {
+  for (const { dead, waiting, workers, delayedError, listCommand, ...queue } of queues) {
     if (waiting > 0 && workers === 0)
       yield `Queue ${quote(queue)} has ${waiting} waiting job${waiting === 1 ? "" : "s"} and no worker`;
+    if (delayedError !== null)
+      yield `The next delayed job of queue ${quote(queue)} has failed: ${delayedError.split("\n", 1)[0]}`;
     const advice = listCommand === null ? "" : `. See: ${listCommand}`;
     if (dead > 0)
       yield `Queue ${quote(queue)} has ${dead} dead letter${dead === 1 ? "" : "s"}${advice}`;

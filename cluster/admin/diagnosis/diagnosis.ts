@@ -335,6 +335,8 @@ function historyFindings(leader: ServerStatus | undefined): Finding[] {
   const expectedMs = maxHistoryMs || defaultHistoryMs;
   if (historyMs >= expectedMs) return [];
   const lacksSpace = historyLimitBytes < maxHistoryBytes;
+  // An embedded node's history is small by default, so any import fills it.
+  if (leader.embedded && !lacksSpace) return [];
   return [
     {
       id: "history-short",

@@ -154,6 +154,7 @@ class JobScan {
     for (const position of getPositions(dead!))
       if (this.#deadLetterCount++ < maxItems)
         deadLetters.push(await this.#readDeadLetter(queue, position));
+    const [nextDelayed] = getPositions(notDue!);
     return {
       ...toJobName(queue),
       // Subtract the active jobs, because they are still counted among the jobs that are due or delayed.
@@ -163,19 +164,26 @@ class JobScan {
       dead: dead!.count,
       workers: workers!.count,
       oldestDueMs: dueTimes.length === 0 ? null : Math.min(...dueTimes),
+      delayedError: nextDelayed ? (await this.#readRecord(queue, nextDelayed)).error : null,
       deadLetters,
       listCommand: formatCommand("dead", queue),
     };
   }
 
-  async #readDeadLetter(queue: Found, position: string): Promise<DeadLetterView> {
+  async #readRecord(
+    queue: Found,
+    position: string,
+  ): Promise<Pick<DeadLetterView, "attempts" | "error">> {
     const [stored] = await this.#read({ key: join(queue.key, getKeys(position).record) });
     const { attempts, error } = parseUntrusted<JobRecord>(stored!.entries[0]);
+    return { attempts: toNumber(attempts), error: toText(error, maxErrorLength, "\n") };
+  }
+
+  async #readDeadLetter(queue: Found, position: string): Promise<DeadLetterView> {
     return {
       id: escapeControls(getId(position)),
       failedMs: getTime(position),
-      attempts: toNumber(attempts),
-      error: toText(error, maxErrorLength, "\n"),
+      ...(await this.#readRecord(queue, position)),
       retryCommand: formatCommand("retry", queue, getId(position)),
     };
   }
@@ -264,24 +272,15 @@ function toNumber(value: unknown): number | null {
   return Number.isFinite(value) ? (value as number) : null;
 }
 
-/** Returns null if an argument is not printable, because its escaped form would name something else. */
+/** Returns null unless all arguments are plain words, because no quoting is safe in every shell. */
 function formatCommand(
   action: string,
   { namespace, name }: Found,
   ...ids: string[]
 ): string | null {
-  const operands = [name.toString(), ...ids];
-  const words = [
-    ...(namespace.length > 0 ? ["--namespace", namespace.toString()] : []),
-    // Without the "--" separator, a job with the ID "--all" would be parsed as the flag that selects all jobs.
-    ...(operands.some((operand) => operand.startsWith("-")) ? ["--"] : []),
-    ...operands,
-  ];
-  const command = `npx mprpc-raft queue ${action} ${words.map(quoteForShell).join(" ")}`;
-  return command === escapeControls(command) && !command.includes("\ufffd") ? command : null;
-}
-
-/** Backslashes are also kept outside of the quotes, because fish interprets them inside. */
-function quoteForShell(word: string): string {
-  return /^[\w./:-]+$/.test(word) ? word : `'${word.replaceAll(/['\\]/g, "'\\$&'")}'`;
+  const [prefix, operands] = [namespace.toString(), [name.toString(), ...ids]];
+  // A word must not start with a dash: a job with the ID "--all" would select all jobs.
+  if (![...(prefix ? [prefix] : []), ...operands].every((word) => /^[\w./:][\w./:-]*$/.test(word)))
+    return null;
+  return `npx mprpc-raft queue ${action} ${prefix && `--namespace ${prefix} `}${operands.join(" ")}`;
 }

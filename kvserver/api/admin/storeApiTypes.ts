@@ -134,9 +134,11 @@ export interface QueueView
   extends JobName, Record<"waiting" | "delayed" | "active" | "dead" | "workers", number> {
   /** When the oldest waiting or active job became due. */
   oldestDueMs: number | null;
+  /** The last failure of the next delayed job, if it waits for a retry. */
+  delayedError: string | null;
   /** The latest few, newest first. */
   deadLetters: DeadLetterView[];
-  /** Lists all dead letters. Commands are quoted for a POSIX shell, and null if an argument is not printable. */
+  /** Lists all dead letters. A command is null if one of its arguments would need quoting. */
   listCommand: string | null;
 }
 

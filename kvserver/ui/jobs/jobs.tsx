@@ -32,6 +32,16 @@ export function Jobs() {
           ifEmpty={isComplete ? "No queue has jobs or workers." : "None to show."}
           rows={queues.map((queue) => toQueueRow(queue, nowMs))}
         />
+        {queues.map(
+          (it) =>
+            it.delayedError && (
+              <Failure
+                key={getTitle(it)}
+                title={`Next retry in ${getTitle(it)}`}
+                error={it.delayedError}
+              />
+            ),
+        )}
       </Card>
       <Card title="Schedules">
         <Table

@@ -1,6 +1,7 @@
 import { afterEach, expect, onTestFinished, test, vi } from "vitest";
 import { command as doctor } from "../../../cli/doctor.js";
 import { command as history } from "../../../cli/history.js";
+import { diagnose } from "../../../cluster/admin/diagnosis/diagnosis.js";
 import { KiB, MiB } from "../../../lib/bytes.js";
 import { platform } from "../../../lib/platform.js";
 import { KvMaintenanceMethods } from "../../../proto/index.js";
@@ -143,4 +144,22 @@ test("where etcd clients are served, only its size limits the history by default
   expect(out).toMatch(/^warning: The history reaches back .* instead of 5.0 min$/m);
   await cluster.restartAll();
   expect(await clerk.setRetention({})).toMatchObject({ maxAgeMs: Infinity });
+});
+
+test("an embedded node warns of a short history only if the quota is the cause", async () => {
+  const clerk = (await startNodes(1)).clerk();
+  const node = (await clerk.status())[0]!;
+  const warns = (historyLimitBytes: number): boolean => {
+    const status = {
+      ...node.status!,
+      embedded: true,
+      historyIsAtLimit: true,
+      historyMs: 1,
+      historyLimitBytes,
+    };
+    return diagnose([{ ...node, status }], Date.now()).findings.some(
+      ({ id }) => id === "history-short",
+    );
+  };
+  expect([node.status!.maxHistoryBytes, KiB].map(warns)).toEqual([false, true]);
 });

@@ -97,7 +97,13 @@ export function jobs(nowMs: number): JobOverview {
   const counts = { waiting: 200, delayed: 3, active: 0, dead: 1, workers: 0 };
   const retryCommand = "npx mprpc-raft queue retry mail 17";
   const deadLetters = [{ id: "17", failedMs: nowMs, attempts: 5, error: script, retryCommand }];
-  const queue = { namespace: "", name: "mail", oldestDueMs: nowMs - 600_000, listCommand: null };
+  const queue = {
+    namespace: "",
+    name: "mail",
+    oldestDueMs: nowMs - 600_000,
+    listCommand: null,
+    delayedError: null,
+  };
   const queues = [{ ...queue, ...counts, deadLetters }];
   return { nowMs, queues, schedules: [], showsAll: true, isTruncated: false };
 }

@@ -126,9 +126,19 @@ test("finds the queues of every namespace, and does not mistake locks for them",
   expect(rest).toMatchObject({ schedules: [], showsAll: true, isTruncated: false });
 });
 
-test("the retry command passes through a shell unchanged", async () => {
+test("the retry command is shown only for plain words", async () => {
   const { clerk, read, env } = await start();
-  for (const text of ["plain", "--all", "it's  $(echo x) `echo y` \\' \"*\" é", "~"]) {
+  for (const text of ["--all", "it's", "’;calc;’", "$(echo x)", "a b", "%PATH%", "~"])
+    for (const [prefix, name, id] of [
+      [text, "q", "1"],
+      ["", text, "1"],
+      ["", "q", text],
+    ] as const) {
+      const queue = await addDeadLetter(clerk.namespace(prefix), name, id);
+      expect((await read()).queues).toMatchObject([{ deadLetters: [{ retryCommand: null }] }]);
+      await queue.discard(id);
+    }
+  for (const text of ["plain", "a-1.b:c"]) {
     await addDeadLetter(clerk.namespace(text), text, text);
     const { retryCommand } = (await read()).queues.flatMap((it) => it.deadLetters)[0]!;
     const script = `npx() { printf '%s\\n' "$@"; }; ${retryCommand}`;
@@ -226,6 +236,9 @@ test("doctor mentions jobs that need attention, and keeps its verdict", async ()
   await addDeadLetter(clerk.namespace("shop/"), "mail", "1");
   await new Queue(clerk, "idle").enqueue({});
   await new Queue(clerk, "later").enqueue({}, { delayMs: 1e9 });
+  const hooks = new Queue(clerk, "webhooks");
+  hooks.work(() => Promise.reject(new Error("status 500")), { backoffMs: 1e9, ...quietly });
+  await hooks.enqueue({});
   cron(clerk, "broken", "* * * * * *", () => Promise.reject(new Error("no\x1bdisk")), quietly);
   cron(clerk, "hung", "* * * * * *", hang, { timeoutMs: 10, ...quietly });
   cron(clerk, "well", "* * * * * *", () => {});
@@ -234,6 +247,7 @@ test("doctor mentions jobs that need attention, and keeps its verdict", async ()
     expect(out).toContain("Healthy");
     expect(out.match(/(?<=^note: ).*/gm)).toEqual([
       'Queue "idle" has 1 waiting job and no worker',
+      'The next delayed job of queue "webhooks" has failed: Error: status 500',
       'Queue "mail" in namespace "shop/" has 1 dead letter. See: npx mprpc-raft queue dead --namespace shop/ mail',
       'The last run of cron job "broken" failed: Error: no\\x1bdisk',
       expect.stringMatching(/"hung" failed: .*time/i),
@@ -260,9 +274,7 @@ test.skipIf(chromiumPath === null)(
     const letters = page.getByRole("region", { name: "Dead letters" });
     await letters.locator("summary").click();
     expect(await letters.locator("pre").innerText()).toContain(`TypeError: ${html}\n    at `);
-    expect(await letters.locator("code").innerText()).toBe(
-      `npx mprpc-raft queue retry --namespace '${html}' '${html}' '${html}'`,
-    );
+    expect(await letters.locator("code").innerText()).toBe("await queue.retry(id)");
     expect(await page.locator("img").count()).toBe(0);
     expect(await page.evaluate("document.documentElement.scrollWidth")).toBe(viewport.width);
     expect(warnings).toEqual([]);
