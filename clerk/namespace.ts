@@ -1,6 +1,7 @@
 import { formatValue, getErrorCode } from "../lib/errors.js";
 import { noBytes, toLatin1 } from "../lib/bytes.js";
 import type { OptionNames } from "../lib/optionNames.js";
+import { nextTick } from "../lib/timers.js";
 import {
   OperationKind,
   Outcome,
@@ -327,6 +328,15 @@ export class Namespace<In = string | Uint8Array, Out = string> {
         "transaction takes no arguments: write transaction().put(key, value).commit()",
       );
     return new Transaction(this.#calls, this.#view);
+  }
+
+  /**
+   * Like a socket's `cork`: the writes that follow before the next tick share one request. Otherwise an idle Clerk sends
+   * the first of them alone.
+   * @internal
+   */
+  cork(): void {
+    this.#calls.writes.holdUntil(new Promise((resolve) => nextTick(resolve)));
   }
 
   // --- reading

@@ -124,7 +124,7 @@ export class Transaction<
   constructor(
     calls: Calls,
     view: View<In, Out>,
-    steps: BranchSteps = { compares: [], operations: [], reads: [] },
+    steps: BranchSteps = { compares: [], operations: [], reads: [], fences: [] },
   ) {
     this.#calls = calls;
     this.#view = view;
@@ -194,22 +194,25 @@ export class Transaction<
 
   /**
    * Requires that this process still holds a lock or leadership. This fencing check is the only protection against a
-   * process that was paused until after its lock expired.
+   * process that was paused until after its lock expired. For a cron tick or a leader, it also fails if the run is
+   * `overdue` at the time of the commit.
    */
-  holding(held: Pick<Held, "key" | "token">): this {
-    const { key, token } = held;
+  holding(held: Pick<Held, "key" | "token"> & Partial<Record<"overdue", AbortSignal>>): this {
+    const { key, token, overdue } = held;
     // Without a key, the comparison would always succeed.
     if (!isUint8Array(key)) throw invalidArgument("expected a lock or leadership (missing await?)");
     checkInteger(token, 1, "the token");
     const isThere = { target: Target.createRevision, relation: Relation.equal, number: token };
-    const copy = toBytes(key, "key");
-    this.#steps.compares.push({
-      ...isThere,
-      // `commit` calls this getter. By then, a cron tick whose run is overdue has replaced its key with a missing one.
-      get key() {
-        return held.key === key ? copy : toBytes(held.key, "key");
-      },
-    });
+    this.#steps.compares.push({ ...isThere, key: toBytes(key, "key") });
+    return overdue ? this.unlessOverdue(overdue) : this;
+  }
+
+  /**
+   * Fences a run even if the store does not show yet that it has ended. The transaction must have another check.
+   * @internal
+   */
+  unlessOverdue(overdue: AbortSignal): this {
+    this.#steps.fences.push(overdue);
     return this;
   }
 
@@ -319,6 +322,9 @@ export class Transaction<
     // Steps that are added later must not become part of a retry.
     const steps = copySteps(this.#steps);
     const { compares, operations, otherwise } = steps;
+    // No version is below 0. Reusing the key of another comparison requires no further permission.
+    if (steps.fences.some(({ aborted }) => aborted))
+      compares.push({ ...compares[0], target: Target.version, relation: Relation.less, number: 0 });
     const isReadOnly = compares.length === 0 && operations.length > 0 && operations.every(isRead);
     const reply = isReadOnly
       ? await this.#readOnly(operations, shared)
@@ -409,6 +415,8 @@ interface BranchSteps {
   readonly compares: Init<Compare>[];
   readonly operations: Operation[];
   readonly reads: ReadStep[];
+  /** If one of these signals is aborted before the commit, the checks fail. */
+  readonly fences: AbortSignal[];
   otherwise?: BranchSteps | undefined;
 }
 
@@ -419,9 +427,10 @@ interface ReadStep {
   readonly view: View<never, unknown>;
 }
 
-function copySteps({ compares, operations, reads, otherwise }: BranchSteps): BranchSteps {
+function copySteps({ compares, operations, reads, fences, otherwise }: BranchSteps): BranchSteps {
   return {
-    compares: compares.map((compare) => ({ ...compare })),
+    compares: [...compares],
+    fences,
     operations: [...operations],
     reads: [...reads],
     otherwise: otherwise && copySteps(otherwise),

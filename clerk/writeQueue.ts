@@ -162,14 +162,14 @@ export class WriteQueue {
     });
   }
 
-  /** Makes later writes wait until `read` has settled. */
-  holdUntil(read: Promise<unknown>): void {
+  /** Makes later writes wait until `event` has settled. */
+  holdUntil(event: Promise<unknown>): void {
     const link = this.#queue.add("barrier");
     const release = (): void => {
       this.#queue.remove(link);
       this.#startDraining();
     };
-    read.then(release, release);
+    event.then(release, release);
   }
 
   /** Makes later writes use a new session, unless `session` has already been replaced. */

@@ -2,16 +2,9 @@ import { randomUUID } from "node:crypto";
 import { Cron } from "croner";
 import { formatValue, getErrorCode, getErrorMessage } from "../../lib/errors.js";
 import { checkInteger, invalidArgument } from "../clerkError.js";
-import { json, type CallOptions, type Namespace } from "../index.js";
+import { json, type CallOptions, type Leadership, type Namespace } from "../index.js";
 import { cronPrefix, type CronRecord, type CronRun, type Span } from "./cronKeys.js";
-import {
-  describeProcess,
-  lead,
-  toCampaign,
-  type Leader,
-  type LeaderOptions,
-  type Term,
-} from "./leader.js";
+import { describeProcess, lead, toCampaign, type Leader, type LeaderOptions } from "./leader.js";
 import { defaultRunTimeoutMs, startRun } from "./run.js";
 import {
   checkFunction,
@@ -127,7 +120,7 @@ export function cron(
   }
 
   /** Resolves to false if the tick needs no run. */
-  async function claim(span: Span, lastRun: CronRun, leader: Leader, term: Term): Promise<boolean> {
+  async function claim(span: Span, lastRun: CronRun, leader: Leader): Promise<boolean> {
     const limits = { signal: leader.signal, timeoutMs: Infinity };
     for (;;) {
       const { value = initial, revision = null } = (await records.getEntry(name, limits)) ?? {};
@@ -142,28 +135,22 @@ export function cron(
       };
       const write = records.transaction().holding(leader).check(name, revision).put(name, next);
       // Stopping must not cancel a claim, or the tick could be claimed and never run.
-      if ((await write.commit({ signal: term.overdue })).ok) return true;
+      if ((await write.commit({ signal: leader.overdue })).ok) return true;
     }
   }
 
-  async function execute(scheduledAt: Date, leader: Leader, term: Term): Promise<Ending> {
-    let isOverdue = false;
-    const callJob = (ownSignal: AbortSignal): unknown => {
+  async function execute(
+    scheduledAt: Date,
+    leader: Leader,
+    leadership: Leadership,
+  ): Promise<Ending> {
+    const callJob = (ownSignal: AbortSignal, overdue: AbortSignal): unknown => {
       // If the reply to the claim was late, another process may have started a newer tick.
-      term.leadership.signal.throwIfAborted();
-      // At a timeout, this listener runs before the job's own abort listeners. The resignation is therefore sent before
-      // their writes, which then fail their `holding` check.
-      ownSignal.addEventListener("abort", () => {
-        if (!leader.signal.aborted) void term.leadership.resign();
-      });
+      leadership.signal.throwIfAborted();
       return job({
         ...leader,
         scheduledAt,
-        get key() {
-          // During an outage, the resignation may be lost, so that the leader's key still exists after a timeout or
-          // a stop. Return a key that doesn't exist, so that `holding` fails anyway.
-          return isOverdue ? Buffer.concat([leader.key, Buffer.from("/overdue")]) : leader.key;
-        },
+        overdue,
         get signal() {
           // Reading the leader's signal checks the deadline of its lease.
           void leader.signal;
@@ -174,11 +161,10 @@ export function cron(
     const run = startRun(callJob, { signal: leader.signal, clock, timeoutMs });
     unfinishedRuns.add(run.finished);
     void run.finished.then(() => unfinishedRuns.delete(run.finished));
-    term.overdue.addEventListener("abort", () => run.abandon());
+    leader.overdue.addEventListener("abort", () => run.abandon());
     const outcome = await run.outcome;
-    isOverdue = outcome.status === "timedOut" || outcome.status === "abandoned";
     if (outcome.status === "returned") return { status: "succeeded" };
-    const error: unknown = "error" in outcome ? outcome.error : term.overdue.reason;
+    const error: unknown = "error" in outcome ? outcome.error : leader.overdue.reason;
     const wasAborted = resultsFromAbort(error, leader.signal);
     task.report(wasAborted ? leader.signal.reason : error);
     if (signal.aborted) return { status: "stopped" };
@@ -209,14 +195,14 @@ export function cron(
     }
   }
 
-  async function runLatest(runner: string, leader: Leader, term: Term): Promise<void> {
+  async function runLatest(runner: string, leader: Leader, leadership: Leadership): Promise<void> {
     const scheduledMs = ticks.latest(handledMs!, clock.now());
     const span: Span = [ticks.latest(handledMs!, scheduledMs - 1), scheduledMs];
     const run: CronRun = { scheduledMs, startedMs: clock.now(), status: "running", runner };
-    const isOwn = scheduledMs > handledMs! && (await claim(span, run, leader, term));
+    const isOwn = scheduledMs > handledMs! && (await claim(span, run, leader));
     handledMs = scheduledMs;
     if (!isOwn) return;
-    const ending = await execute(new Date(scheduledMs), leader, term);
+    const ending = await execute(new Date(scheduledMs), leader, leadership);
     await tryCleanup(record({ ...run, ...ending, finishedMs: clock.now() }));
   }
 
@@ -234,7 +220,9 @@ export function cron(
       );
     }
     const value = `${describeProcess()} ${randomUUID()}`;
-    await lead(namespace, { ...campaign, value }, (leader, term) => runLatest(value, leader, term));
+    await lead(namespace, { ...campaign, value }, (leader, leadership) =>
+      runLatest(value, leader, leadership),
+    );
   });
 }
 

@@ -14,6 +14,7 @@ export {
   type QueueCounts,
 } from "./queue.js";
 export type { JobInfo } from "./queueKeys.js";
-export { UnrecoverableError, type Job, type WorkOptions } from "./queueWorker.js";
+export { UnrecoverableError } from "./queueFate.js";
+export type { Job, WorkOptions } from "./queueWorker.js";
 export { register } from "./register.js";
 export type { AnyNamespace, AnyTransaction, LeasedTaskOptions, Task, TaskOptions } from "./task.js";

@@ -32,6 +32,11 @@ export interface Leader {
    * aborted only when it resumes, which may be after the takeover.
    */
   readonly signal: AbortSignal;
+  /**
+   * Aborted when the task no longer waits for the callback: `stopTimeoutMs` after a stop, or at a cron run's `timeoutMs`.
+   * From then on, `holding` fails.
+   */
+  readonly overdue: AbortSignal;
   /** Fencing token, which increases with each new leader. */
   readonly token: number;
   /** The key that exists while this process is the leader. */
@@ -63,8 +68,8 @@ export function whileLeader(
   checkFunction(work);
   const campaign = toCampaign(name, task, options);
   return task.repeat(() =>
-    lead(namespace, campaign, async (leader, { overdue }) => {
-      const { signal } = leader;
+    lead(namespace, campaign, async (leader) => {
+      const { signal, overdue } = leader;
       // The loss is reported at once, because `work` may never settle.
       const reportLoss = (): void => task.report(signal.reason);
       signal.addEventListener("abort", reportLoss);
@@ -90,29 +95,24 @@ interface Campaign {
   readonly value?: string;
 }
 
-export interface Term {
-  /** Stopping the task aborts `Leader.signal`, but not `leadership.signal`. */
-  readonly leadership: Leadership;
-  /** Aborted `stopTimeoutMs` after a stop. */
-  readonly overdue: AbortSignal;
-}
-
 export function toCampaign(name: string, { signal }: Task, options: LeaderOptions): Campaign {
   const { ttlMs, stopTimeoutMs = 30_000 } = options;
   if (stopTimeoutMs !== Infinity) checkInteger(stopTimeoutMs, 0, "stopTimeoutMs");
   return { name, signal, ttlMs, stopTimeoutMs };
 }
 
-/** Wins an election, calls `work`, and resigns. */
+/** Wins an election, calls `work`, and resigns. A stop aborts `leader.signal`, but not `leadership.signal`. */
 export async function lead(
   namespace: AnyNamespace,
   campaign: Campaign,
-  work: (leader: Leader, term: Term) => Promise<void>,
+  work: (leader: Leader, leadership: Leadership) => Promise<void>,
 ): Promise<void> {
   const { name, value = describeProcess(), stopTimeoutMs = Infinity, ...options } = campaign;
   const leadership = await namespace.election(name).campaign(value, options);
   const signal = anyAborted(leadership.signal, options.signal);
+  const overdue = new AbortController();
   const leader: Leader = {
+    overdue: overdue.signal,
     token: leadership.token,
     key: leadership.key,
     get signal() {
@@ -120,7 +120,6 @@ export async function lead(
       return leadership.signal.aborted ? leadership.signal : signal;
     },
   };
-  const overdue = new AbortController();
   const giveUp = (): void =>
     overdue.abort(
       new Error(
@@ -134,7 +133,7 @@ export async function lead(
   options.signal.addEventListener("abort", onStop);
   try {
     signal.throwIfAborted();
-    await keepingSignal(signal, work(leader, { leadership, overdue: overdue.signal }));
+    await keepingSignal(signal, work(leader, leadership));
   } finally {
     options.signal.removeEventListener("abort", onStop);
     cancelTimer?.();

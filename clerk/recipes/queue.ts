@@ -101,11 +101,20 @@ export class Queue<In = unknown, Out = In> {
   }
 
   /** Adds a job, and returns its ID. @param message up to 256 KiB of JSON. */
-  async enqueue(message: In, options: EnqueueOptions & CallOptions = {}): Promise<string> {
+  enqueue(
+    message: In,
+    options?: EnqueueOptions & CallOptions & Partial<Record<"id", undefined>>,
+  ): Promise<string>;
+  /** Returns undefined, and adds nothing, if a job with `options.id` exists. */
+  enqueue(message: In, options?: EnqueueOptions & CallOptions): Promise<string | undefined>;
+  async enqueue(
+    message: In,
+    options: EnqueueOptions & CallOptions = {},
+  ): Promise<string | undefined> {
     checkOptions("enqueue", options, { id: true, delayMs: true, signal: true, timeoutMs: true });
     const { id = createId(), delayMs, ...limits } = options;
-    await this.enqueueIn(this.#store.transaction(), message, { id, delayMs }).commit(limits);
-    return id;
+    const steps = this.enqueueIn(this.#store.transaction(), message, { id, delayMs });
+    return (await steps.check(prefixes.messages + id, null).commit(limits)).ok ? id : undefined;
   }
 
   /**

@@ -99,10 +99,6 @@ export class Backlog {
     this.#postponed.set(position, nowMs);
   }
 
-  wasPostponed(position: string): boolean {
-    return this.#postponed.has(position);
-  }
-
   remove(position: string): void {
     const { positions } = this.#getLane(position);
     if (positions.includes(position)) positions.splice(positions.indexOf(position), 1);

@@ -6,8 +6,9 @@
  * - Its record is unchanged. Counting a failure, a timeout or a loss rewrites the record, an acknowledgment deletes it, and
  *   a later job with the same ID has a new one. At most one acknowledgment can therefore succeed.
  */
+import { toHex } from "../../lib/bytes.js";
 import { getErrorCode } from "../../lib/errors.js";
-import type { KeyValue, Lease } from "../index.js";
+import type { KeyValue, Lease, Transaction } from "../index.js";
 import {
   erase,
   getKeys,
@@ -26,11 +27,10 @@ type Entry = KeyValue<string>;
 
 export class Claim {
   readonly message: Entry;
+  readonly lease: Lease;
   record: JobRecord;
   /** Whether an earlier run was lost, and the stored record does not count it yet. */
   hasUncountedLoss: boolean;
-  /** Whether the worker has stopped waiting for the run, at its timeout or at a stop. */
-  isOverdue = false;
   readonly #store: QueueStore;
   readonly #keys: ReturnType<typeof getKeys>;
   readonly #revision: number;
@@ -43,20 +43,32 @@ export class Claim {
     lease: Lease,
   ): Promise<Claim | "taken" | "gone"> {
     const keys = getKeys(position);
-    const result = await store
-      .transaction()
-      .compare(keys.due, "version", ">", 0)
-      .check(keys.claim, null)
-      .put(keys.claim, "", { lease })
-      .read(keys.message)
-      .read(keys.record)
-      .read(keys.started)
-      .otherwise((steps) => steps.read(keys.due))
-      .commit({ ...noTimeout, signal: lease.signal });
-    if (!result.ok) return result.reads[0] === undefined ? "gone" : "taken";
-    const [message, record, started] = result.reads;
-    const claim =
-      message && new Claim(store, position, result.revision, [message, record, started]);
+    const begin = () =>
+      store
+        .transaction()
+        .compare(keys.due, "version", ">", 0)
+        .check(keys.claim, null)
+        .put(keys.claim, "", { lease });
+    const readJob = (steps: Transaction<string>) =>
+      steps.read(keys.claim).read(keys.message).read(keys.record).read(keys.started);
+    const limits = { ...noTimeout, signal: lease.signal };
+    // The mark of a lost run stays until that loss is counted.
+    const marked = begin().ifAbsent(keys.started, (steps) =>
+      steps.put(keys.started, toHex(lease.id)),
+    );
+    const first = await unlessFull(
+      readJob(marked)
+        .otherwise((steps) => steps.read(keys.claim))
+        .commit(limits),
+    );
+    // A full store has no space for the mark, but finishing the job may free some. An attempt that was sent before the
+    // store filled up may have succeeded, in which case this transaction finds the worker's own claim.
+    const { ok, reads } =
+      first === "full" ? await readJob(begin()).otherwise(readJob).commit(limits) : first;
+    const [held, message, record, started] = reads;
+    if (held === undefined) return "gone";
+    if (!ok && !(message && held.lease?.equals(lease.id))) return "taken";
+    const claim = message && new Claim(store, position, lease, [held, message, record, started]);
     if (claim?.record.position === position) return claim;
     // The keys were changed by hand, and this position belongs to no message.
     await vacate(store.transaction(), position).commit(noTimeout);
@@ -66,47 +78,36 @@ export class Claim {
   private constructor(
     store: QueueStore,
     position: string,
-    revision: number,
-    [message, record, started]: [Entry, Entry | undefined, Entry | undefined],
+    lease: Lease,
+    [held, message, record, started]: [Entry, Entry, Entry | undefined, Entry | undefined],
   ) {
     this.message = message;
     this.record = parseRecord(record) ?? { position, attempts: 0, losses: 0 };
-    this.hasUncountedLoss = started !== undefined;
+    this.hasUncountedLoss = started !== undefined && started.value !== toHex(lease.id);
+    this.lease = lease;
     this.#store = store;
     this.#keys = getKeys(position);
-    this.#revision = revision;
+    this.#revision = held.revision;
     this.#recordRevision = record?.revision ?? null;
   }
 
-  get wasLost(): boolean {
-    return this.hasUncountedLoss || this.record.losses > 0;
-  }
-
-  /** Adds the lost run to the counts in `record`, and saves the record unless the store is full. */
-  async countLoss(): Promise<void> {
+  /**
+   * Adds the lost run to the counts in `record`. Unless the store is full, saves the record, and marks the coming run in
+   * place of the lost one. Returns false if the job has passed to another worker.
+   */
+  async countLoss(): Promise<boolean> {
     const { position, attempts, losses } = this.record;
     const error = "the worker died, blocked its event loop or was disconnected during the run";
     this.record = { position, attempts: attempts + 1, losses: losses + 1, error };
     const steps = this.#fence().put(this.#keys.record, JSON.stringify(this.record));
-    const result = await unlessFull(steps.delete(this.#keys.started).commit(noTimeout));
-    if (result === "full" || !result.ok) return;
+    const result = await unlessFull(
+      steps.put(this.#keys.started, toHex(this.lease.id)).commit(noTimeout),
+    );
+    if (result === "full") return true;
+    if (!result.ok) return false;
     this.#recordRevision = result.revision;
     this.hasUncountedLoss = false;
-  }
-
-  /**
-   * Returns false if the claim has expired. If the store is too full for the `started` key, the job starts without it,
-   * because finishing the job may free space.
-   */
-  async markStarted(): Promise<boolean> {
-    const steps = this.#fence().check(this.#keys.claim, this.#revision).put(this.#keys.started, "");
-    const result = await unlessFull(steps.commit(noTimeout));
-    return result === "full" || result.ok;
-  }
-
-  /** Records that the worker is alive, so that the end of the claim does not count as a loss. */
-  async unmarkStarted(): Promise<void> {
-    if (!this.hasUncountedLoss) await this.#fence().delete(this.#keys.started).commit(noTimeout);
+    return true;
   }
 
   async acknowledge(): Promise<void> {
@@ -138,6 +139,19 @@ export class Claim {
       .compare(this.#keys.claim, "revision", "<", this.#revision + 1)
       .check(this.#keys.record, this.#recordRevision);
   }
+}
+
+/**
+ * Deletes the mark that a worker has set under `lease`, so that the end of its claim does not count as a loss. Writes are
+ * ordered, so this also covers a claim that is still in flight.
+ */
+export async function unmark(store: QueueStore, position: string, lease: Lease): Promise<void> {
+  const { started } = getKeys(position);
+  await store
+    .transaction()
+    .compare(started, "value", "=", toHex(lease.id))
+    .delete(started)
+    .commit(noTimeout);
 }
 
 export function isFull(error: unknown): boolean {

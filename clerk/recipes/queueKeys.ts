@@ -6,16 +6,16 @@
  *     due/POSITION      empty; orders the waiting, delayed and active jobs by the time at which they are due
  *     dead/POSITION     empty; orders the dead letters by the time of their last failure
  *     claims/POSITION   empty, and leased; a worker has the job, which makes it active
- *     started/POSITION  empty; the handler was called. If this key outlives the claim, the run was lost
+ *     started/POSITION  the claim's lease ID, written with the claim. If this mark outlives it, the run was lost
  *     workers/LEASE     empty, and leased; only serves to count the workers
  *
  * A position is `LANE-TIME-UNIQUE/ID`, and is never used twice. Every job has a message, a record, and one key in either
  * `due/` or `dead/`:
  *
- *     enqueue ─► due ─► due + claim ─► due + claim + started ─► deleted on success
- *                 ▲                              │
- *                 ├───── attempts are left ──────┤
- *                 └───── retry ───── dead ◄──────┘
+ *     enqueue ─► due ─► due + claim + started ─► deleted on success
+ *                 ▲                       │
+ *                 ├── attempts are left ──┤
+ *                 └── retry ─── dead ◄────┘
  *
  * Workers can drain a queue even if the store is full. A claim fits in the space that the store reserves for locks, and
  * acknowledging or returning a job only deletes keys.

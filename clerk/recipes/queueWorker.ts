@@ -1,10 +1,10 @@
 import { anyAborted } from "../../lib/abortListeners.js";
-import { getErrorCode, isError } from "../../lib/errors.js";
 import { sleep, yieldToEventLoop } from "../../lib/timers.js";
 import { checkInteger, invalidArgument, processStalled, renewalsFailed } from "../clerkError.js";
 import type { CallOptions, Lease, Transaction, TransactionResult } from "../index.js";
 import { Backlog, postponeMs } from "./queueBacklog.js";
-import { Claim, isFull, unlessFull } from "./queueClaim.js";
+import { Claim, isFull, unlessFull, unmark } from "./queueClaim.js";
+import { decideFate, isExhausted } from "./queueFate.js";
 import {
   createPosition,
   describeJob,
@@ -28,7 +28,7 @@ import {
 
 /** Options of `Queue.work`. */
 export interface WorkOptions extends LeasedTaskOptions {
-  /** How many jobs this worker runs at once. Default: 1. */
+  /** How many jobs this worker runs at once, not counting runs that have timed out. Default: 1. */
   readonly concurrency?: number | undefined;
   /**
    * A job becomes a dead letter when this many runs have failed, timed out or been lost. Default: 20. With the default
@@ -84,12 +84,6 @@ export interface Job<Message> {
   ): Promise<TransactionResult<Reads, Others>>;
 }
 
-/** A handler throws this to make its job a dead letter without further attempts. */
-export class UnrecoverableError extends Error {
-  /** Identifies the error, even if it comes from another copy of this package. */
-  override name = "UnrecoverableError";
-}
-
 export const workOptionNames = {
   ttlMs: true,
   concurrency: true,
@@ -102,6 +96,7 @@ export const workOptionNames = {
 } as const;
 const maxDoublings = 12;
 const maxContention = 256;
+const deadLetterText = ` is now a dead letter (retry it with queue.retry(id) or "npx mprpc-raft queue retry")`;
 
 export function resolveWorkOptions(options: WorkOptions) {
   const { concurrency = 1, maxAttempts = 20, maxLosses = 2, backoffMs = 1_000, ttlMs } = options;
@@ -128,24 +123,16 @@ type Commits = Promise<{ readonly ok: boolean; readonly error?: unknown }>[];
 
 export class Worker<Message> {
   readonly #config: WorkerConfig<Message>;
-  /**
-   * The jobs that count toward `concurrency`, by position. A job stays here from its claim until its outcome is stored,
-   * even if the lease expires in between.
-   */
+  /** A job stays here, by position, from its claim until its outcome is stored, even if the lease expires in between. */
   readonly #jobs = new Map<string, Promise<void>>();
-  /** The runs that have no outcome yet. */
-  readonly #runs = new Map<Claim, Run>();
-  /** The runs that have timed out, and whose handlers still have not returned. */
-  readonly #hungRuns = new Set<Run>();
+  /** The positions that count toward `concurrency`: those of `#jobs` whose runs have no outcome yet. */
+  readonly #slots = new Set<string>();
+  /** The runs whose handlers have not returned, even if they have timed out. */
+  readonly #runs = new Set<Run>();
   readonly #wakeup = new Wakeup();
   /** Aborts the runs that have started under the current lease. */
   #interrupt = new AbortController();
   #lease: Lease | undefined;
-  /**
-   * The position of a job whose earlier run was lost, and which may therefore have crashed its worker. It runs alone,
-   * so that another crash does not count as a loss for other jobs.
-   */
-  #suspect: string | undefined;
   #lastTurn: Promise<unknown> = Promise.resolve();
   /**
    * Grows while other workers win the claims, and is 1 without competition. To avoid collisions, a busy worker picks at
@@ -163,16 +150,16 @@ export class Worker<Message> {
     const { namespace, store, task, ttlMs } = this.#config;
     const lease = await namespace.lease({ ttlMs, signal: task.signal, timeoutMs: Infinity });
     const interrupt = new AbortController();
-    lease.signal.addEventListener("abort", () => {
-      // If an outage ended the lease, don't count the running jobs as lost. These writes are sent before the lease is
-      // revoked.
-      if ((lease.signal.reason as Error).cause === renewalsFailed)
-        for (const claim of this.#runs.keys())
-          claim.unmarkStarted().catch((error: unknown) => this.#report(claim, error));
-      interrupt.abort(lease.signal.reason);
-    });
     [this.#lease, this.#interrupt] = [lease, interrupt];
     const signal = anyAborted(task.signal, lease.signal);
+    signal.addEventListener("abort", () => {
+      // If a stop or an outage cuts off a run, the job is not to blame. Record that at once, because a deployment may
+      // kill the process before the runs end. These writes are sent before the lease is revoked.
+      if (task.signal.aborted || getCause(lease) === renewalsFailed)
+        for (const position of this.#slots)
+          unmark(store, position, lease).catch((error: unknown) => task.report(error));
+    });
+    lease.signal.addEventListener("abort", () => interrupt.abort(lease.signal.reason));
     const backlog = new Backlog(store, this.#jobs, signal);
     const key = prefixes.workers + Buffer.from(lease.id).toString("hex");
     try {
@@ -200,24 +187,24 @@ export class Worker<Message> {
     const { namespace, task, stopTimeoutMs: timeoutMs } = this.#config;
     await new Wakeup().wait(task.signal);
     const idle = new Wakeup();
-    void this.#waitForRuns().then(idle.notify);
+    void Promise.all([...this.#runs].map((run) => run.outcome)).then(idle.notify);
     const limits = { signal: namespace.closed, clock: namespace.clock, timeoutMs };
     await startRun((signal) => idle.wait(signal), limits).outcome;
     this.#interrupt.abort();
     // A run that has just timed out may be cleaning up too.
-    await tryCleanup(
-      Promise.all([...this.#runs.values(), ...this.#hungRuns].map((run) => run.finished)),
-    );
-    for (const run of this.#runs.values()) run.abandon();
+    await tryCleanup(Promise.all([...this.#runs].map((run) => run.finished)));
+    for (const run of this.#runs) run.abandon();
     await tryCleanup(Promise.all(this.#jobs.values()));
     if (this.#lease !== undefined) await tryCleanup(this.#lease.revoke());
   }
 
   async #claimJobs(backlog: Backlog, lease: Lease, signal: AbortSignal): Promise<void> {
-    const { clock } = this.#config.namespace;
+    const { namespace, concurrency } = this.#config;
+    const { clock } = namespace;
     for (;;) {
       const spread = Math.floor(this.#contention);
-      const next = this.#hasFreeSlot() ? await backlog.peek(clock.now(), spread) : undefined;
+      const next =
+        this.#slots.size < concurrency ? await backlog.peek(clock.now(), spread) : undefined;
       signal.throwIfAborted();
       if (next?.position === undefined) {
         await this.#wakeup.wait(signal, clock, next?.dueMs);
@@ -226,25 +213,18 @@ export class Worker<Message> {
     }
   }
 
-  #hasFreeSlot(): boolean {
-    const used = Math.max(this.#jobs.size, this.#hungRuns.size);
-    return used < this.#config.concurrency && this.#suspect === undefined;
-  }
-
   async #process(position: string, backlog: Backlog, lease: Lease): Promise<void> {
     const { namespace, store, task } = this.#config;
     const postpone = (): void => backlog.postpone(position, namespace.clock.now());
     try {
+      this.#slots.add(position);
       backlog.markClaimed(position);
       const claim = await Claim.acquire(store, position, lease);
       const contention = this.#contention * (claim === "taken" ? 2 : 0.9);
       this.#contention = Math.max(1, Math.min(contention, maxContention));
       if (claim === "gone") backlog.remove(position);
       if (!(claim instanceof Claim)) return;
-      // A job that was lost before must run alone, so it would have to wait for this worker's other jobs. Return it to
-      // the queue once, in case another worker is idle.
-      const leavesIt = claim.wasLost && this.#runs.size > 0 && !backlog.wasPostponed(position);
-      if (leavesIt || (await unlessFull(this.#deliver(claim, lease))) === "full") {
+      if ((await unlessFull(this.#deliver(claim))) === "full") {
         postpone();
         await claim.release();
       }
@@ -255,90 +235,85 @@ export class Worker<Message> {
       if (isFull(error)) await sleep(postponeMs).then(postpone);
       else void lease.revoke();
     } finally {
-      if (this.#suspect === position) this.#suspect = undefined;
+      this.#slots.delete(position);
       this.#jobs.delete(position);
       this.#wakeup.notify();
     }
   }
 
   /** Runs a job, and stores the outcome. @throws ClerkError STORE_FULL if there is no space for that. */
-  async #deliver(claim: Claim, lease: Lease): Promise<void> {
-    if (claim.hasUncountedLoss) await claim.countLoss();
-    const { record } = claim;
-    if (record.losses > 0 && this.#isExhausted(record)) {
-      this.#report(claim, record.error);
-      return this.#bury(claim, record);
-    }
+  async #deliver(claim: Claim): Promise<void> {
+    if (!this.#mayStart(claim) || (claim.hasUncountedLoss && !(await claim.countLoss())))
+      return claim.release();
+    const { record, lease } = claim;
+    if (record.losses > 0 && isExhausted(record, this.#config))
+      return this.#bury(claim, record, record.error);
     const commits: Commits = [];
-    const run = await this.#start(claim, lease, commits);
+    const run = await this.#start(claim, commits);
     if (run === undefined) return claim.release();
     const outcome = await run.outcome;
-    this.#runs.delete(claim);
-    switch (outcome.status) {
-      case "returned":
+    const rejected =
+      outcome.status === "threw"
+        ? (await Promise.all(commits)).find(({ error }) => isFull(error))
+        : undefined;
+    const report = {
+      outcome,
+      hasStalled: getCause(lease) === processStalled,
+      wasInterrupted: lease.signal.aborted || this.#interrupt.signal.aborted,
+      lackedSpace: rejected !== undefined,
+    };
+    // Free the slot now, so that the next claim shares a request with the write below.
+    this.#config.store.cork();
+    this.#slots.delete(record.position);
+    this.#wakeup.notify();
+    const fate = decideFate(report, record, this.#config);
+    if ("error" in outcome && fate !== "dead") this.#report(claim, outcome.error);
+    switch (fate) {
+      case "finished":
         return commits.length === 0 ? claim.acknowledge() : undefined;
-      case "abandoned":
-        claim.isOverdue = true;
+      case "retried":
+        return this.#retry(claim, charge(record, outcome.error));
+      case "dead":
+        return this.#bury(claim, charge(record, outcome.error), outcome.error);
+      case "postponed":
+        throw rejected!.error;
+      case "lost":
+        claim.hasUncountedLoss = true;
         return claim.release();
-      case "timedOut":
-        claim.isOverdue = true;
-        this.#hungRuns.add(run);
-        void run.finished.then(() => this.#hungRuns.delete(run)).then(this.#wakeup.notify);
-        this.#report(claim, outcome.error);
-        return this.#fail(claim, outcome.error);
-      case "threw":
-        this.#report(claim, outcome.error);
-        if (isUnrecoverable(outcome.error)) return this.#fail(claim, outcome.error);
-        // If this process stalled until its lease expired, count the run as lost, even if no other worker took over.
-        // Otherwise, a job that blocks the event loop of the only worker would be retried forever.
-        if ((lease.signal.reason as Error | undefined)?.cause === processStalled)
-          claim.hasUncountedLoss = true;
-        if (lease.signal.aborted || this.#interrupt.signal.aborted) return claim.release();
-        // A commit that a full store has rejected is not the job's fault, even if the handler threw another error.
-        for (const { error } of await Promise.all(commits)) if (isFull(error)) throw error;
-        return this.#fail(claim, outcome.error);
+      case "returned":
+        return claim.release();
     }
   }
 
   /**
    * Starts at most one handler per event-loop iteration, so that the lease can be renewed between CPU-bound handlers.
    * Returns undefined if the job must not start here any more.
-   *
-   * Jobs that were claimed together are marked as started in one request. If the first of them crashes the process,
-   * each of them therefore counts a lost run. If one more loss would make a job a dead letter, that job is instead
-   * marked just before its own handler is called, which costs a round trip.
    */
-  async #start(claim: Claim, lease: Lease, commits: Commits): Promise<Run | undefined> {
-    const { namespace, task, timeoutMs } = this.#config;
-    const { position, attempts, losses } = claim.record;
-    const mayStart = (): boolean =>
-      !task.signal.aborted && !lease.signal.aborted && (this.#suspect ?? position) === position;
-    if (losses > 0 && mayStart()) {
-      this.#suspect = position;
-      await this.#waitForRuns();
-    }
-    const mark = async (): Promise<boolean> => mayStart() && claim.markStarted();
-    const isLastChance = this.#isExhausted({
-      position,
-      attempts: attempts + 1,
-      losses: losses + 1,
-    });
-    if (!isLastChance && !(await mark())) return undefined;
-    const turn = this.#lastTurn.then(async () => {
-      if ((isLastChance && !(await mark())) || !mayStart()) return undefined;
+  #start(claim: Claim, commits: Commits): Promise<Run | undefined> {
+    const { namespace, timeoutMs } = this.#config;
+    const turn = this.#lastTurn.then(() => {
+      if (!this.#mayStart(claim)) return undefined;
       const limits = { signal: this.#interrupt.signal, clock: namespace.clock, timeoutMs };
-      const run = startRun((signal) => this.#callHandler(claim, lease, signal, commits), limits);
-      this.#runs.set(claim, run);
+      const run = startRun(
+        (signal, overdue) => this.#callHandler(claim, signal, overdue, commits),
+        limits,
+      );
+      this.#runs.add(run);
+      void run.finished.then(() => this.#runs.delete(run));
       return run;
     });
     this.#lastTurn = turn.then(yieldToEventLoop, yieldToEventLoop);
     return turn;
   }
 
+  #mayStart({ lease }: Claim): boolean {
+    return !this.#config.task.signal.aborted && !lease.signal.aborted;
+  }
+
   async #callHandler(
     claim: Claim,
-    lease: Lease,
     signal: AbortSignal,
+    overdue: AbortSignal,
     commits: Commits,
   ): Promise<void> {
     const { handler, decode } = this.#config;
@@ -348,7 +323,7 @@ export class Worker<Message> {
       attempt: claim.record.attempts + 1,
       get signal() {
         // The expiry timer may be late. Reading the lease's signal checks for expiry right now.
-        void lease.signal;
+        void claim.lease.signal;
         return signal;
       },
       commit: (transaction, options) => {
@@ -356,11 +331,7 @@ export class Worker<Message> {
           throw invalidArgument(
             "job.commit can't apply the writes in `otherwise` exactly once: remove them",
           );
-        const steps = claim.acknowledgeIn(transaction);
-        // An overdue run must not commit, even if the store does not show that it has ended. The acknowledgment
-        // requires that the message exists, so also requiring its absence makes the transaction fail.
-        if (claim.isOverdue || getErrorCode(signal.reason) === "TIMEOUT")
-          steps.check(claim.message.key, null);
+        claim.acknowledgeIn(transaction).unlessOverdue(overdue);
         const result = transaction.commit(options);
         commits.push(result.catch((error: unknown) => ({ ok: false, error })));
         return result;
@@ -371,39 +342,34 @@ export class Worker<Message> {
       throw new Error("the job's transaction was not committed", { cause: results[0]!.error });
   }
 
-  async #fail(claim: Claim, error: unknown): Promise<void> {
+  async #retry(claim: Claim, record: JobRecord): Promise<void> {
     const { namespace, backoffMs } = this.#config;
-    const { attempts } = claim.record;
-    const record = { ...claim.record, attempts: attempts + 1, error: summarize(error) };
-    if (isUnrecoverable(error) || this.#isExhausted(record)) return this.#bury(claim, record);
-    const delayMs = backoffMs * 2 ** Math.min(attempts, maxDoublings);
+    const delayMs = backoffMs * 2 ** Math.min(record.attempts - 1, maxDoublings);
     const position = createPosition(getId(record.position), namespace.clock.now(), delayMs);
     await claim.move("due", { ...record, position });
   }
 
-  async #bury(claim: Claim, record: JobRecord): Promise<void> {
+  async #bury(claim: Claim, record: JobRecord, cause: unknown): Promise<void> {
     const { namespace, onDeadLetter } = this.#config;
     const position = createPosition(getId(record.position), namespace.clock.now());
-    if (!(await claim.move("dead", { ...record, position }))) return;
+    const moved = claim.move("dead", { ...record, position });
+    // The failure is reported even if it can't be stored.
+    this.#report(claim, cause, (await moved.catch(() => false)) ? deadLetterText : "");
+    if (!(await moved)) return;
     const notify = (): unknown => onDeadLetter?.(describeJob(record, claim.message.value));
     callSafely(notify, (error) => this.#report(claim, error));
   }
 
-  #isExhausted({ attempts, losses }: JobRecord): boolean {
-    return attempts >= this.#config.maxAttempts || losses >= this.#config.maxLosses;
-  }
-
-  #waitForRuns(): Promise<unknown> {
-    return Promise.all([...this.#runs.values()].map((run) => run.outcome));
-  }
-
-  #report(claim: Claim, error: unknown): void {
-    this.#config.task.report(error, `, job ${getId(claim.record.position)}`);
+  #report(claim: Claim, error: unknown, note = ""): void {
+    this.#config.task.report(error, `, job ${getId(claim.record.position)}${note}`);
   }
 }
 
-function isUnrecoverable(error: unknown): boolean {
-  return (
-    error instanceof UnrecoverableError || (isError(error) && error.name === "UnrecoverableError")
-  );
+function charge(record: JobRecord, error: unknown): JobRecord {
+  return { ...record, attempts: record.attempts + 1, error: summarize(error) };
+}
+
+/** Returns why a lease has expired, if it has. */
+function getCause({ signal }: Lease): unknown {
+  return (signal.reason as Error | undefined)?.cause;
 }

@@ -7,7 +7,7 @@ export const defaultRunTimeoutMs = 3_600_000;
 
 /** After "timedOut" and "abandoned", the code may still be running. */
 export type RunOutcome =
-  | { readonly status: "returned" | "abandoned" }
+  | { readonly status: "returned" | "abandoned"; readonly error?: undefined }
   | { readonly status: "threw" | "timedOut"; readonly error: unknown };
 
 interface RunLimits {
@@ -27,10 +27,17 @@ export interface Run {
   abandon(): void;
 }
 
-/** Calls `code` synchronously with a new signal, which follows `limits.signal` until the outcome is known. */
-export function startRun(code: (signal: AbortSignal) => unknown, limits: RunLimits): Run {
+/**
+ * Calls `code` synchronously with a new signal, which follows `limits.signal` until the outcome is known.
+ * `overdue` is aborted when the run times out or is abandoned, and fences its transactions.
+ */
+export function startRun(
+  code: (signal: AbortSignal, overdue: AbortSignal) => unknown,
+  limits: RunLimits,
+): Run {
   const { signal: parent, clock, timeoutMs } = limits;
   const controller = new AbortController();
+  const overdue = new AbortController();
   const link = { onAbort: () => controller.abort(parent.reason) };
   listenToAbort(parent, link);
   if (parent.aborted) link.onAbort();
@@ -39,7 +46,13 @@ export function startRun(code: (signal: AbortSignal) => unknown, limits: RunLimi
   const timeOut = (): void => {
     const error = new ClerkError("TIMEOUT", `the run exceeded its timeoutMs of ${timeoutMs}`);
     settle({ status: "timedOut", error });
+    // In this order, a write in one of the code's abort listeners is already fenced.
+    overdue.abort(error);
     controller.abort(error);
+  };
+  const abandon = (): void => {
+    settle({ status: "abandoned" });
+    overdue.abort();
   };
   // A timer measures a duration, so setting the wall clock neither postpones the timeout nor brings it forward.
   const cancelTimer = timeoutMs > maxTimerMs ? undefined : clock.setTimer(timeoutMs, timeOut);
@@ -47,9 +60,9 @@ export function startRun(code: (signal: AbortSignal) => unknown, limits: RunLimi
     cancelTimer?.();
     stopListeningToAbort(parent, link);
   });
-  const finished = new Promise((resolve) => resolve(code(controller.signal))).then(
+  const finished = new Promise((resolve) => resolve(code(controller.signal, overdue.signal))).then(
     () => settle({ status: "returned" }),
     (error: unknown) => settle({ status: "threw", error }),
   );
-  return { outcome, finished, abandon: () => settle({ status: "abandoned" }) };
+  return { outcome, finished, abandon };
 }

@@ -178,7 +178,11 @@ test("a run that times out is aborted, fenced, reported and recorded, and the ne
 test("a run that a stop has abandoned is fenced, even before the resignation", async () => {
   let tick: CronTick | undefined;
   let writes: Promise<unknown> | undefined;
-  const buildWrite = () => clerk.transaction().holding(tick!).put("late", "");
+  const buildWrite = () =>
+    clerk
+      .transaction()
+      .holding({ ...tick! })
+      .put("late", "");
   // The abandoned run is reported while this process is still the leader.
   const onError = (): void => {
     writes = Promise.all([builtBeforeStop.commit(), buildWrite().commit()]);

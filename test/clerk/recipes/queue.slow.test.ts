@@ -1,6 +1,10 @@
 import { expect, onTestFinished, test, vi } from "vitest";
 import { z } from "zod";
+import { getInternals, type Clerk } from "../../../clerk/clerk.js";
+import { ClerkError } from "../../../clerk/clerkError.js";
+import { RaftServerRpcUtil } from "../../../clerk/raftServerRpcUtil.js";
 import { cron, listQueues, Queue, type Job } from "../../../clerk/recipes/index.js";
+import { OperationKind, type KvReply } from "../../../proto/keyValue.js";
 import { eventually } from "../../support/eventually.js";
 import { mprpcScript } from "../../support/processCluster.js";
 import { execute } from "../../support/subprocess.js";
@@ -20,6 +24,15 @@ async function waitForCounts(queue: Pick<Queue, "counts">, expected: object = {}
 
 function fill(queue: Queue<number>, count: number): Promise<string[]> {
   return Promise.all(Array.from({ length: count }, (_, at) => queue.enqueue(at)));
+}
+
+/** Ends the leases of a Clerk without notice to its workers, as a crash does. Never resolves. */
+async function crash(clerk: Clerk, survivor: Clerk): Promise<never> {
+  const { calls, leases } = getInternals(clerk);
+  const operations = leases.ids.map((lease) => ({ kind: OperationKind.revoke, lease }));
+  calls.close();
+  await getInternals(survivor).calls.write("revoke", { operations });
+  return new Promise(() => {});
 }
 
 test("jobs run oldest first, delayed ones when they are due, and an idle queue reads nothing", async () => {
@@ -63,8 +76,8 @@ test("30 workers share the jobs, each within its concurrency, with a few request
   await waitForCounts(queue);
   expect([seen.length, new Set(seen).size]).toEqual([600, 600]);
   expect(workers.filter(({ peak }) => peak < 1 || peak > 2)).toEqual([]);
-  // A job is enqueued, claimed, started and acknowledged. The rest are claims that another worker has won.
-  expect(write.mock.calls.length).toBeLessThanOrEqual(8 * 600);
+  // A job is enqueued, claimed and acknowledged. The rest are claims that another worker has won.
+  expect(write.mock.calls.length).toBeLessThanOrEqual(7 * 600);
 });
 
 test("a failing job backs off, becomes a dead letter, and can be retried", async () => {
@@ -88,6 +101,9 @@ test("a failing job backs off, becomes a dead letter, and can be retried", async
     attempts: 3,
     error: expect.stringMatching(/attempt 3\n.*queue.slow.test.ts/),
   });
+  await eventually("the warning", async () => errors.length === 3);
+  expect(errors.map((it) => /dead letter.*queue retry/.test(it))).toEqual([false, false, true]);
+  expect(await queue.enqueue("again", { id })).toBeUndefined();
   expect([await queue.retry(id), await queue.retry(id)]).toEqual([true, false]);
   await waitForCounts(queue);
 });
@@ -119,7 +135,9 @@ test("a job that ends every worker becomes a dead letter", async () => {
   let deliveries = 0;
   for (let count = 0; count < 7; count++) {
     const clerk = cluster.clerk();
-    new Queue(clerk, "q").work(() => (deliveries++, clerk.close()), { onError() {} });
+    new Queue(clerk, "q").work(() => (deliveries++, crash(clerk, cluster.clerk())), {
+      onError() {},
+    });
   }
   await waitForCounts(queue, { dead: 1 });
   expect(deliveries).toBe(2);
@@ -288,7 +306,7 @@ function workManually(queue: Queue<number>, options: Parameters<Queue["work"]>[1
   return { runs, task, started };
 }
 
-test("a run that times out can't commit, and its worker pauses until it returns", async () => {
+test("a run that times out can't commit, and frees its slot", async () => {
   const cluster = await startCluster();
   const clerk = cluster.clerk();
   const queue = new Queue<number>(clerk, "q");
@@ -301,10 +319,8 @@ test("a run that times out can't commit, and its worker pauses until it returns"
   });
   await cluster.advanceTime(3_600_000);
   expect(await immediate).toMatchObject({ ok: false });
-  await waitForCounts(queue, { dead: 1, waiting: 1 });
+  await waitForCounts(queue, { dead: 1, active: 1 });
   expect((await runs[0]!.commit(clerk.transaction())).ok).toBe(false);
-  expect(runs).toHaveLength(1);
-  runs[0]!.finish();
   await started(2);
   expect(runs.map(({ signal }) => signal.aborted)).toEqual([true, false]);
 });
@@ -344,31 +360,83 @@ test("a late acknowledgment counts, but not for a newer job with the same ID", a
   expect(runs.map(({ message }) => message)).toEqual([0, 1, 7]);
 });
 
-test("a crash makes no dead letters of the jobs that were claimed but never began", async () => {
+test.each(["claim", "handler"])("a close during the first %s charges no job", async (moment) => {
   const cluster = await startCluster();
-  const [queue, doomed] = [new Queue<number>(cluster.clerk(), "q"), cluster.clerk()];
+  const [queue, closing] = [new Queue<number>(cluster.clerk(), "q"), cluster.clerk()];
   const options = { concurrency: 4, maxAttempts: 1, onError() {} };
   await fill(queue, 4);
-  new Queue(doomed, "q").work(() => doomed.close(), options);
-  await once(doomed.closed, "abort");
-  queue.work(() => {}, options);
-  await waitForCounts(queue, { dead: 1 });
-  expect((await queue.deadLetters().next()).value).toMatchObject({ message: 0, attempts: 1 });
+  if (moment === "claim")
+    interceptClaim(closing, (reply) =>
+      Promise.resolve()
+        .then(() => void closing.close())
+        .then(() => reply),
+    );
+  new Queue(closing, "q").work(() => new Promise(() => void closing.close()), options);
+  await once(closing.closed, "abort");
+  await closing.close();
+  const { runs, started } = workManually(queue, options);
+  await started(4);
+  expect(runs.map(({ attempt }) => attempt)).toEqual([1, 1, 1, 1]);
 });
 
-test("jobs that were lost together run one at a time", async () => {
-  const cluster = await startCluster();
-  const [queue, doomed] = [new Queue<number>(cluster.clerk(), "q"), cluster.clerk()];
-  await fill(queue, 3);
-  await workManually(new Queue(doomed, "q"), { concurrency: 3 }).started(3);
-  await doomed.close();
-  const { runs, started } = workManually(queue, { concurrency: 3 });
-  for (const count of [1, 2, 3]) {
-    await started(count);
-    await waitForCounts(queue, { active: 1, waiting: 3 - count });
-    runs.at(-1)!.finish();
-  }
-  expect(runs.map(({ attempt }) => attempt)).toEqual([2, 2, 2]);
+/** Replaces the result of the Clerk's first claim, which has been sent by then. */
+function interceptClaim(clerk: Clerk, change: (reply: Promise<KvReply>) => Promise<KvReply>): void {
+  const { calls } = getInternals(clerk);
+  const write = calls.write.bind(calls);
+  calls.write = (name, steps, options) => {
+    if (steps.otherwise === undefined) return write(name, steps, options);
+    calls.write = write;
+    return change(write(name, steps, options));
+  };
+}
+
+test("a worker finds its own claim if a full store has rejected the retry of it", async () => {
+  const clerk = (await startCluster()).clerk();
+  const queue = new Queue<number>(clerk, "q");
+  await fill(queue, 1);
+  const rejection = new ClerkError("STORE_FULL", "", { mayHaveHappened: true });
+  interceptClaim(clerk, (reply) => reply.then(() => Promise.reject(rejection)));
+  const attempts: number[] = [];
+  queue.work(({ attempt }) => attempts.push(attempt));
+  await waitForCounts(queue);
+  expect(attempts).toEqual([1]);
+});
+
+test.each([
+  ["while it was stopping", 1],
+  ["without warning", 2],
+])(
+  "the jobs of a worker that was killed %s restart together, in attempt %i",
+  async (_, expected) => {
+    const cluster = await startCluster();
+    const [queue, doomed] = [new Queue<number>(cluster.clerk(), "q"), cluster.clerk()];
+    await fill(queue, 10);
+    const first = workManually(new Queue(doomed, "q"), { concurrency: 3 });
+    await first.started(3);
+    if (expected === 1) void first.task.stop();
+    await doomed.put("still connected", "");
+    void crash(doomed, cluster.clerk());
+    await waitForCounts(queue, { waiting: 10 });
+    const { runs, started } = workManually(queue, { concurrency: 4 });
+    await started(4);
+    const attempts = Object.fromEntries(runs.map(({ message, attempt }) => [message, attempt]));
+    expect(attempts).toEqual({ 0: expected, 1: expected, 2: expected, 3: 1 });
+  },
+);
+
+test.each([
+  ["returns at once", () => {}],
+  ["waits for a timer", () => new Promise((resolve) => setTimeout(resolve, 1))],
+])("a backlog takes one request per job if the handler %s", async (_, handler) => {
+  const queue = new Queue<number>((await startCluster()).clerk(), "q");
+  await fill(queue, 300);
+  const requests = vi.spyOn(RaftServerRpcUtil.prototype, "call");
+  onTestFinished(() => requests.mockRestore());
+  await new Promise<void>((resolve) =>
+    queue.work(({ message }) => (message < 299 ? handler() : resolve())),
+  );
+  const calls = requests.mock.calls.filter(([{ name }]) => /^(Read|Write)/.test(name));
+  expect(calls.length).toBeLessThanOrEqual(1.1 * 300);
 });
 
 test.each([60_000, -60_000])(

@@ -2,7 +2,7 @@
 import type { Job } from "../../../clerk/recipes/index.js";
 import { getErrorCode } from "../../../lib/errors.js";
 import type { AppProcess } from "./appProcess.js";
-import { slackMs, timeoutMs, type RecipeContext } from "./context.js";
+import { timeoutMs, type RecipeContext } from "./context.js";
 
 export interface Limits {
   readonly concurrency: number;
@@ -33,8 +33,6 @@ export interface JobRun {
   readonly app: AppProcess;
   readonly job: Job<string>;
   readonly startedMs: number;
-  /** Whether the previous run was lost. */
-  readonly isSuspect: boolean;
   endedMs?: number;
   outcome?: "returned" | "committed" | "threw" | "gave up" | "aborted" | "store full" | "lost";
   /** When the signal was aborted, if the handler was still running. */
@@ -57,11 +55,9 @@ export class JobHistory {
 
   /** Records the start of a run, and checks that it was allowed. */
   start(app: AppProcess, job: Job<string>): JobRun {
-    const { clock, profile } = this.#context;
+    const { clock } = this.#context;
     const record = this.jobs.get(job.message)!;
-    const last = record.runs.at(-1);
-    const isSuspect = profile === "deaths" && last?.outcome === "lost";
-    const run: JobRun = { app, job, startedMs: clock.now, isSuspect };
+    const run: JobRun = { app, job, startedMs: clock.now };
     this.#checkJob(record, run);
     this.#checkAttempts(record, run);
     this.#checkWorker(run);
@@ -108,19 +104,23 @@ export class JobHistory {
     check(attempt > losses + failures, `${subject} follows ${losses + failures} failed runs`);
   }
 
-  #checkWorker({ app, job, isSuspect }: JobRun): void {
-    const { check, clock, profile } = this.#context;
+  #checkWorker({ app, job }: JobRun): void {
+    const { check } = this.#context;
     const { concurrency } = this.#limits;
     check(!this.#runs.some((run) => run.job.signal === job.signal), "two runs share a signal");
     const running = this.getRunning(app);
     const entitled = running.filter(isEntitled);
     check(entitled.length < concurrency, `${app.name} exceeds its concurrency`);
-    if (isSuspect || entitled.some((run) => run.isSuspect))
-      check(entitled.length === 0, `a job that was lost does not run alone in ${app.name}`);
-    // A claim that was already in flight may still start.
-    const hung = running.filter((run) => clock.now - run.startedMs > timeoutMs + slackMs);
-    if (profile === "restarts")
-      check(hung.length < concurrency, `${app.name} claims jobs although its handlers hang`);
+  }
+
+  /** Whether the worker has a free slot, and is not still running this job under a lease that it has lost. */
+  mayStart(app: AppProcess, id: string): boolean {
+    const running = this.getRunning(app).filter((run) => !this.#mayHaveTimedOut(run));
+    return running.length < this.#limits.concurrency && running.every(({ job }) => job.id !== id);
+  }
+
+  countRuns(app: AppProcess): number {
+    return this.#runs.filter((run) => run.app === app).length;
   }
 
   getRunning(app: AppProcess): JobRun[] {

@@ -28,6 +28,12 @@ export class LeaderWork {
     return isHeld(this.#leaders);
   }
 
+  /** A process skips ticks while its previous run has time left, and once ten runs hang. */
+  mayStartTick(app: AppProcess): boolean {
+    const own = [...this.#ticks.keys()].filter((tick) => this.#ticks.get(tick) === app);
+    return own.length < 10 && own.every((tick) => tick.overdue.aborted);
+  }
+
   start(app: AppProcess, onError: (error: Error) => void): Task[] {
     const options = { ttlMs, stopTimeoutMs: 300, onError };
     return [
@@ -66,7 +72,11 @@ export class LeaderWork {
     if (behavior === "hangs") return app.sleep(Infinity, app.clerk.closed);
     await app.sleep(timeoutMs + 2);
     check(tick.signal.aborted, "a tick did not time out");
-    const { ok } = await app.clerk.transaction().holding(tick).delete("fenced").commit();
+    const { ok } = await app.clerk
+      .transaction()
+      .holding({ ...tick })
+      .delete("fenced")
+      .commit();
     check(!ok, "a tick has committed after its timeout");
   }
 

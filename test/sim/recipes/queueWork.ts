@@ -33,7 +33,7 @@ export class QueueWork {
   readonly #producer: AppProcess;
   readonly #queue: Queue<string>;
   readonly #limits: Limits;
-  readonly #history: JobHistory;
+  readonly history: JobHistory;
 
   constructor(context: RecipeContext, producer: AppProcess) {
     const { prng } = context;
@@ -46,7 +46,7 @@ export class QueueWork {
       maxLosses: prng.pick([1, 2, 2, 3]),
       backoffMs: prng.pick([10, 300]),
     };
-    this.#history = new JobHistory(context, this.#limits);
+    this.history = new JobHistory(context, this.#limits);
   }
 
   // --- the producer
@@ -109,14 +109,14 @@ export class QueueWork {
     if (!ok) return {};
     const [before, after] = reads.map((entries) => {
       const text = entries.map(({ value }) => value).join();
-      return this.#history.jobs.get(new RegExp(`<${id}#\\d+>`).exec(text)?.[0] ?? "");
+      return this.history.jobs.get(new RegExp(`<${id}#\\d+>`).exec(text)?.[0] ?? "");
     });
     return { before, after };
   }
 
   #drawJob(id = "", delayMs: number): JobRecord {
     const { prng, profile } = this.#context;
-    const { jobs } = this.#history;
+    const { jobs } = this.history;
     const canKill = profile === "deaths" || profile === "all";
     const draw = (): Behavior =>
       canKill && prng.chance(0.2) ? prng.pick(["kills", "kills", "blocks"]) : prng.pick(behaviors);
@@ -148,13 +148,12 @@ export class QueueWork {
       timeoutMs,
       stopTimeoutMs: 300,
       onError,
-      onDeadLetter: ({ message }) =>
-        void this.#history.jobs.get(message as string)!.notifications++,
+      onDeadLetter: ({ message }) => void this.history.jobs.get(message as string)!.notifications++,
     });
     const stop = async (): Promise<void> => {
       await task.stop();
       if (this.#context.profile !== "restarts") return;
-      for (const { abortedMs = Infinity, job } of this.#history.getRunning(app))
+      for (const { abortedMs = Infinity, job } of this.history.getRunning(app))
         check(clock.now - abortedMs >= cleanupMs, `stop() did not wait for ${job.message}`);
     };
     return { stop };
@@ -163,13 +162,13 @@ export class QueueWork {
   async #handle(app: AppProcess, job: Job<string>): Promise<void> {
     if (app.isDead) return;
     const { clock, count, trace } = this.#context;
-    const { script, runs, commits } = this.#history.jobs.get(job.message)!;
+    const { script, runs, commits } = this.history.jobs.get(job.message)!;
     const planned = script[runs.length] ?? script.at(-1)!;
     // A backlog of long runs would take most of the simulation's time.
     const isLong = ["is slow", "hangs", "ignores"].includes(planned);
     const behavior = isLong && this.#context.isHealed ? "works" : planned;
     count(`job ${behavior}`, app.name, job.message, job.attempt);
-    const run = this.#history.start(app, job);
+    const run = this.history.start(app, job);
     try {
       await this.#behave(run, behavior);
       if (commits) await this.#commit(run);
@@ -247,7 +246,7 @@ export class QueueWork {
 
   /** Whether every job has started, which needs no space. */
   get haveAllStarted(): boolean {
-    return [...this.#history.jobs.values()].every(
+    return [...this.history.jobs.values()].every(
       ({ state, runs }) => state !== "stored" || runs.length > 0,
     );
   }
@@ -259,20 +258,17 @@ export class QueueWork {
     const dead = [];
     for await (const letter of this.#queue.jobs("dead")) dead.push(letter);
     for (const { id, message, error } of dead) {
-      const record = this.#history.jobs.get(message as string)!;
+      const record = this.history.jobs.get(message as string)!;
       count("dead letter", record.message);
-      this.#history.checkDeadLetter(record.message, error);
+      this.history.checkDeadLetter(record.message, error);
       const retries = prng.chance(0.5);
       Object.assign(record, { script: ["works"], runs: [], state: retries ? "stored" : "absent" });
       check(await this.#queue[retries ? "retry" : "discard"](id), `${record.message} has vanished`);
     }
     await this.#waitUntilIdle();
     const effects = await this.#producer.clerk.json<number>("effects/").list().toArray();
-    for (const record of this.#history.jobs.values())
-      this.#history.checkGone(
-        record,
-        effects.find(({ key }) => key === record.message)?.value ?? 0,
-      );
+    for (const record of this.history.jobs.values())
+      this.history.checkGone(record, effects.find(({ key }) => key === record.message)?.value ?? 0);
   }
 
   async #waitUntilIdle(): Promise<void> {

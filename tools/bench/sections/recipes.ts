@@ -20,6 +20,7 @@ interface Target {
 const value = "v".repeat(valueBytes);
 const workloads = [
   { name: "Jobs, 1 worker with a concurrency of 64", backlog: 10_000, workers: 1, concurrency: 64 },
+  { name: "Jobs, 1 worker with a concurrency of 1", backlog: 10_000, workers: 1, concurrency: 1 },
   { name: "Jobs, from a backlog of 100,000", backlog: 100_000, workers: 1, concurrency: 64 },
   {
     name: "Jobs, 30 workers with a concurrency of 2",

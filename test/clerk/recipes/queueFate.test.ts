@@ -1,0 +1,37 @@
+import { expect, test } from "vitest";
+import {
+  decideFate,
+  UnrecoverableError,
+  type Fate,
+  type RunReport,
+} from "../../../clerk/recipes/queueFate.js";
+
+const outcomes = {
+  returns: { status: "returned" },
+  "is abandoned": { status: "abandoned" },
+  throws: { status: "threw", error: new Error() },
+  "gives up": { status: "threw", error: new UnrecoverableError() },
+  "times out": { status: "timedOut", error: new Error() },
+} as const;
+const calm = { hasStalled: false, wasInterrupted: false, lackedSpace: false };
+const troubled = { hasStalled: true, wasInterrupted: true, lackedSpace: true };
+
+test.each<[keyof typeof outcomes, Partial<RunReport>, first: Fate, last: Fate]>([
+  ["returns", {}, "finished", "finished"],
+  ["returns", troubled, "finished", "finished"],
+  ["is abandoned", troubled, "returned", "returned"],
+  ["times out", {}, "retried", "dead"],
+  ["times out", troubled, "retried", "dead"],
+  ["gives up", troubled, "dead", "dead"],
+  ["throws", {}, "retried", "dead"],
+  ["throws", troubled, "lost", "lost"],
+  ["throws", { wasInterrupted: true, lackedSpace: true }, "returned", "returned"],
+  ["throws", { lackedSpace: true }, "postponed", "postponed"],
+])("a job that %s with %j is %s, or %s in its last attempt", (name, details, first, last) => {
+  const report = { ...calm, ...details, outcome: outcomes[name] };
+  const limits = { maxAttempts: 2, maxLosses: 2 };
+  expect([0, 1].map((attempts) => decideFate(report, { attempts, losses: 0 }, limits))).toEqual([
+    first,
+    last,
+  ]);
+});
