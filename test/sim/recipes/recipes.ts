@@ -14,6 +14,7 @@ import type { SimServer } from "../servers/simServer.js";
 import { AppProcess, virtualizeHost } from "./appProcess.js";
 import { patiently, profiles, ttlMs, type Profile, type RecipeContext } from "./context.js";
 import { LeaderWork } from "./leaderWork.js";
+import { checkProgress } from "./progress.js";
 import { QueueWork } from "./queueWork.js";
 
 const maxDataBytes = 64 * 1024;
@@ -156,6 +157,14 @@ export class Recipes extends Servers {
   override startLoad(): void {
     for (const endpoint of this.clientEndpoints.slice(1)) this.#start(endpoint);
     this.#producer.spawn(() => (this.#producing = this.#queue.produce()));
+    const listApps = () =>
+      [...this.#instances].flatMap(([endpoint, { app, isStopping }]) =>
+        isStopping || this.#cluster.network.disconnected.has(endpoint) ? [] : [app],
+      );
+    const [context, observer] = [this.#context, this.#producer];
+    observer.spawn(() =>
+      checkProgress({ context, observer, queue: this.#queue, leaders: this.#leaders, listApps }),
+    );
   }
 
   override stopLoad(): void {
