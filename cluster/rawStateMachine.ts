@@ -11,6 +11,8 @@ export interface RawStateMachine<Output = unknown> {
   readonly logTimeMs: number;
   /** Increases with every change that `hashPart` can see. It is 0 in the initial state, which is never compared. */
   readonly changeCount: number;
+  /** For a machine whose commands may hold many writes: how many this instance has applied. */
+  readonly writeCount?: number;
   /** Hashes are compared only among nodes with the same value. A 32-bit number. Default: 0. */
   readonly hashVersion?: number;
   /** Appended to the error that stops a diverged node. */

@@ -47,14 +47,9 @@ export function writeFlag(writer: ByteWriter, field: number, value: boolean | un
 
 /** Reads an embedded message. */
 export function readPart<T>(reader: MessageReader, read: (reader: MessageReader) => T): T {
-  const length = reader.uint32();
-  const end = reader.pos + length;
-  const outerEnd = reader.len;
-  if (end > outerEnd) throw new RangeError("embedded message extends past the end of its parent");
-  reader.len = end;
+  const outer = reader.pushLimit();
   const part = read(reader);
-  if (reader.pos !== end) throw new RangeError("truncated field in embedded message");
-  reader.len = outerEnd;
+  reader.popLimit(outer);
   return part;
 }
 

@@ -77,7 +77,7 @@ export class MessageReader extends PlainReader {
 
   /** Like `bytes`, but returns a plain Uint8Array, which is twice as fast to create. */
   plainBytes(): Uint8Array {
-    const length = this.uint32();
+    const length = this.size();
     const start = this.pos;
     if (length > this.len - start) throw new RangeError("truncated field");
     this.pos = start + length;
@@ -175,7 +175,7 @@ export class MessageReader extends PlainReader {
   }
 
   #packed(array: bigint[], read: () => bigint): bigint[] {
-    const size = this.uint32();
+    const size = this.size();
     const end = this.pos + size;
     if (end > this.len) throw new RangeError("truncated packed field");
     while (this.pos < end) {

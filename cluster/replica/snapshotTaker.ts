@@ -10,7 +10,8 @@ import type { RawSnapshot, RawStateMachine } from "../rawStateMachine.js";
 /** Log growth since the last snapshot. */
 export interface LogSinceSnapshot {
   readonly bytes: number;
-  readonly entries: number;
+  /** Each entry counts as at least one write. */
+  readonly writes: number;
   /**
    * The size of that snapshot; 0 if there is none. It is capped at the state machine's size estimate at that time,
    * because a comparison with later estimates would otherwise suggest that the state has shrunk.
@@ -18,16 +19,16 @@ export interface LogSinceSnapshot {
   readonly snapshotBytes: number;
 }
 
-/** At this average entry size or above, replaying the log is about as fast as loading a snapshot of equal size. */
-const largeEntryBytes = 32_768;
-/** Large entries or a backup may defer a snapshot until the log reaches this size. */
+/** At this average size of a write or above, replaying the log is about as fast as loading a snapshot of equal size. */
+const largeWriteBytes = 32_768;
+/** Large writes or a backup may defer a snapshot until the log reaches this size. */
 const deferredLogBytes = 256 * MiB;
 
 /**
  * A snapshot is due when the log has grown by `snapshotLogBytes` and by the size of the previous snapshot (thesis
  * §5.1.2). A growing state then doubles between snapshots, so all of them together are at most twice its size.
  *
- * Large entries already keep the disk busy, so if the entries are large and the state is small, the snapshot waits
+ * Large writes already keep the disk busy, so if the writes are large and the state is small, the snapshot waits
  * until the log is twice as large.
  */
 export function snapshotIsDue(
@@ -44,7 +45,7 @@ export function snapshotIsDue(
   // Do not let the log use up the space that the snapshot needs: it could then never be compacted.
   if (!snapshotFits(2 * stateBytes, space)) return log.bytes >= dueBytes / 2;
   if (log.bytes < dueBytes) return false;
-  if (log.bytes < log.entries * largeEntryBytes) return true;
+  if (log.bytes < log.writes * largeWriteBytes) return true;
   return log.bytes >= Math.min(2 * stateBytes, deferredLogBytes);
 }
 
@@ -60,7 +61,9 @@ export interface SnapshotTakerConfig {
 /** Decides when to snapshot the state machine, and takes the snapshots. */
 export class SnapshotTaker {
   readonly #config: SnapshotTakerConfig;
-  #since = { bytes: 0, entries: 0, snapshotBytes: 0 };
+  #since = { bytes: 0, entries: 0, writes: 0, snapshotBytes: 0 };
+  /** The machine's `writeCount` after the previous command. */
+  #writeCount = 0;
   #isTaking = false;
   #isPostponed = false;
   /** The most recently opened state snapshot, which either log compaction or a backup is reading. */
@@ -74,6 +77,9 @@ export class SnapshotTaker {
   applied(commandBytes: number, index: number, machine: RawStateMachine): void {
     this.#since.bytes += commandBytes + entryOverheadBytes;
     this.#since.entries++;
+    const { writeCount = 0 } = machine;
+    this.#since.writes += Math.max(1, writeCount - this.#writeCount);
+    this.#writeCount = writeCount;
     this.takeIfDue(index, machine);
   }
 
@@ -109,7 +115,7 @@ export class SnapshotTaker {
   /** Call this after the state machine has been restored from a snapshot. */
   restored(machine: RawStateMachine, bytes: number): void {
     const snapshotBytes = Math.min(bytes, machine.getSnapshotBytes("full"));
-    this.#since = { bytes: 0, entries: 0, snapshotBytes };
+    this.#since = { bytes: 0, entries: 0, writes: 0, snapshotBytes };
   }
 
   /** Writes a snapshot to disk in the background. */
@@ -121,7 +127,7 @@ export class SnapshotTaker {
     const fitting = Math.floor(entries * Math.min(1, maxTrailingBytes / bytes));
     const trailing = this.#config.space().isLow ? 0 : Math.min(options.trailingEntries, fitting);
     this.#isTaking = true;
-    this.#since = { bytes: 0, entries: 0, snapshotBytes };
+    this.#since = { bytes: 0, entries: 0, writes: 0, snapshotBytes };
     this.#snapshot = snapshot;
     raft
       .snapshot(index, measure(snapshot, this.#since), trailing)

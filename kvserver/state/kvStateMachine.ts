@@ -72,6 +72,7 @@ interface Spent {
  * log are identical (Raft §5.3, State Machine Safety). Reads never modify the state.
  */
 export class KvStateMachine implements RawStateMachine<Output | BatchOutput> {
+  writeCount = 0;
   readonly leases = new LeaseTable();
   readonly data = new SkipList(this.leases, replicated.cppHistoryBytes);
   readonly sessions = new Sessions();
@@ -284,6 +285,7 @@ export class KvStateMachine implements RawStateMachine<Output | BatchOutput> {
       writer: user,
     });
     const outcome = yield* evaluation.run(request);
+    this.writeCount += Math.max(1, evaluation.writes.length);
     spent.keys += evaluation.cost.keys;
     spent.bytes += evaluation.cost.bytes;
     if (outcome === Outcome.ok || outcome === Outcome.comparedFalse) {
@@ -342,6 +344,7 @@ export class KvStateMachine implements RawStateMachine<Output | BatchOutput> {
     const { key, value, clientId, requestId, firstUnfinished } = operation;
     const known = this.sessions.admit(clientId, requestId, firstUnfinished, owner);
     if (known !== null) return known;
+    this.writeCount++;
     const { maxKeyBytes, maxValueBytes } = replicated;
     let fits = key.length <= maxKeyBytes && value.length <= maxValueBytes;
     if (fits && write === "Put") this.data.put(key, value);

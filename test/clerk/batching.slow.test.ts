@@ -10,6 +10,7 @@ import { writeBatchMethod } from "../../proto/keyValueCodecs.js";
 import { RpcStatus } from "../../rpc/status.js";
 import { start, startProcess } from "../embed/instances.js";
 import { addUser, startSecured } from "../support/access.js";
+import { eventually } from "../support/eventually.js";
 import { closeAfterTest, startNodes } from "../support/fixtures.js";
 import { bytes, text } from "../support/inProcessCluster.js";
 import { tempDir } from "../support/tempDir.js";
@@ -156,6 +157,21 @@ test("results that don't fit in one reply reach every caller", async () => {
   const values = await Promise.all(times(20, () => clerk.get("large")));
   expect(values.every((value) => value === large)).toBe(true);
 });
+
+test.each([1, 1_000])(
+  "an import with %i small puts per write leads to a snapshot",
+  async (puts) => {
+    const cluster = await startNodes(1, { snapshotLogBytes: 2_000_000 });
+    const clerk = cluster.clerk();
+    const write = (at: number) => {
+      const transaction = clerk.transaction();
+      for (let i = 0; i < puts; i++) transaction.put(`${at}/${i}`, new Uint8Array(400));
+      return transaction.commit();
+    };
+    await Promise.all(times(8_000 / puts, write));
+    await eventually("a snapshot", async () => (await cluster.status()).snapshotIndex > 0);
+  },
+);
 
 async function startSession() {
   const cluster = await startNodes(1);

@@ -114,3 +114,23 @@ describe.each(["leader", "follower"] as const)("at a %s", (role) => {
     },
   );
 });
+
+test("a reused request ID reveals no value that the user may not read", async () => {
+  const { cluster, root } = await start();
+  await root.put("secret", "1");
+  const clientId = randomBytes(16);
+  const channel = cluster.connect(await cluster.follower(), { certs: "ada" });
+  await callUnary(channel, KeyValueMethods.OpenSession, { client_id: clientId });
+  const put = { kind: OperationKind.put, key: bytes("puts/a") };
+  const write = { clientId, requestId: 1, firstUnfinished: 1, operations: [put] };
+  const { revision } = await callUnary(channel, writeMethod, write);
+  const forged = {
+    ...write,
+    operations: [put, { kind: OperationKind.read, read: { key: bytes("secret") } }],
+  };
+  const expected = { outcome: Outcome.ok, revision, results: [] };
+  expect(await callUnary(channel, writeMethod, forged)).toMatchObject(expected);
+  expect(await callUnary(channel, writeBatchMethod, { writes: [forged] })).toMatchObject({
+    replies: [expected],
+  });
+});

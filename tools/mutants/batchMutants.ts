@@ -100,4 +100,12 @@ export const batchMutants: readonly Mutant[] = [
     from: "txn.clientId.length === 0",
     to: "true",
   },
+  {
+    name: "retry reads without permission",
+    breaks: "a reused request ID reads a forbidden key",
+    layer,
+    file: "kvserver/requests/writes.ts",
+    from: "{ txn, check, revision,",
+    to: "{ txn, revision,",
+  },
 ];

@@ -18,13 +18,13 @@ const MiB = 1024 * 1024;
 const disk = { directory: "", reserveBytes: 0, resumeBytes: 0, isLow: false };
 
 function isDue(log: Partial<LogSinceSnapshot>, stateBytes: number, freeBytes = Infinity): boolean {
-  const since = { bytes: 0, entries: Infinity, snapshotBytes: stateBytes, ...log };
+  const since = { bytes: 0, writes: Infinity, snapshotBytes: stateBytes, ...log };
   return snapshotIsDue(since, stateBytes, { ...disk, freeBytes }, options);
 }
 
 test("a snapshot is due after snapshotLogBytes, and never if that is -1", () => {
   expect([999, 1_000].map((logBytes) => isDue({ bytes: logBytes }, 0))).toEqual([false, true]);
-  const log = { bytes: 2 ** 50, entries: 1, snapshotBytes: 0 };
+  const log = { bytes: 2 ** 50, writes: 1, snapshotBytes: 0 };
   const disabled = { ...options, snapshotLogBytes: -1 };
   expect(snapshotIsDue(log, 0, { ...disk, freeBytes: Infinity }, disabled)).toBe(false);
 });
@@ -41,8 +41,8 @@ test("a snapshot is due earlier if the log could use up the disk space for it", 
   expect(isDue({ bytes: MiB - 1 }, 2 * MiB, 4 * MiB - 1)).toBe(false);
 });
 
-const due = (logMiB: number, stateMiB: number, entriesPerMiB = 32): boolean =>
-  isDue({ bytes: logMiB * MiB, entries: logMiB * entriesPerMiB }, stateMiB * MiB);
+const due = (logMiB: number, stateMiB: number, writesPerMiB = 32): boolean =>
+  isDue({ bytes: logMiB * MiB, writes: logMiB * writesPerMiB }, stateMiB * MiB);
 
 test("with entries of 32 KiB or more, a small state waits for a log of twice its size", () => {
   expect([due(127, 64), due(128, 64), due(64, 64, 33)]).toEqual([false, true, true]);

@@ -1,6 +1,13 @@
 import fc from "fast-check";
 import { expect, test } from "vitest";
-import { decodeWrite, getRequestOffset } from "../../../../kvserver/state/log/entries.js";
+import {
+  batchKind,
+  countBatchWrites,
+  decodeWrite,
+  decodeWrites,
+  encodeWrite,
+  getRequestOffset,
+} from "../../../../kvserver/state/log/entries.js";
 import { decodePlainPut } from "../../../../kvserver/state/log/plainPut.js";
 import { OperationKind } from "../../../../proto/keyValue.js";
 import { bytes, createWrite } from "../../commands.js";
@@ -52,4 +59,38 @@ test("the fast path always agrees with the general decoder", () => {
     }),
     { numRuns: 2_000 },
   );
+});
+
+test("no fast path throws or disagrees on a padded varint that the decoder accepts", () => {
+  const encode = (request: number[], kind?: number) =>
+    encodeWrite(Uint8Array.from(request), bytes(""), { maxKeys: 1, maxBytes: 1 }, kind);
+  const verdicts = new Set<boolean>();
+  for (let padded = 0; padded < 8; padded++)
+    for (let padding = 0; padding < 10; padding++)
+      for (const lastByte of [0, 0x10]) {
+        let position = 0;
+        const varint = (value: number): number[] =>
+          position++ === padded
+            ? [value | 0x80, ...Array<number>(padding).fill(0x80), lastByte]
+            : [value];
+        const field = (number: number, body: number[]) => [
+          ...varint(8 * number + 2),
+          ...varint(body.length),
+          ...body,
+        ];
+        const write = field(5, [...field(2, [1]), ...field(3, [2])]);
+        const batch = encode(field(1, write), batchKind);
+        let operation;
+        try {
+          operation = decodeWrites(batch)[0]!.operations[0]!;
+        } catch {
+          verdicts.add(false);
+          continue;
+        }
+        verdicts.add(true);
+        expect(countBatchWrites(batch)).toBe(1);
+        const { key, value } = decodePlainPut(encode(write)) ?? operation;
+        expect([key, value]).toEqual([operation.key, operation.value]);
+      }
+  expect(verdicts.size).toBe(2);
 });
