@@ -37,7 +37,8 @@ export const command: Command<typeof flags> = {
     const secret = await loadSharedSecret(values.secretFile, env);
     if (secret === undefined)
       throw new UsageError(
-        "missing secret: use --secret-file FILE, set KV_SECRET, or use -f with the dataDir of an embedded node that has a secret",
+        "missing secret: use --secret-file FILE, set KV_SECRET, or use -f with the dataDir of an embedded node that has a secret. " +
+          "An embedded node without a secret needs no link: set adminPort in its settings, and open http://127.0.0.1:PORT/",
       );
     if (!/^https?:\/\//.test(address) || !URL.canParse(address))
       throw new UsageError(`expected a URL such as http://127.0.0.1:30016, not "${address}"`);
@@ -46,6 +47,10 @@ export const command: Command<typeof flags> = {
     if (action === "link" && !(isLocal && url.protocol === "http:"))
       throw new UsageError(
         `a link works only over http on loopback, not at ${address}: open a tunnel, such as "ssh -L 30016:127.0.0.1:30016 HOST", and pass http://127.0.0.1:30016`,
+      );
+    if (!isLocal && url.protocol === "http:")
+      throw new UsageError(
+        `Prometheus would send its token to ${url.host} unencrypted: use https://${url.host}`,
       );
     const minutes = parseInteger("--minutes", values.minutes ?? "15", 1, 1_440);
     url.hash = `token=${createAdminToken(secret, Date.now() + minutes * 60_000)}`;

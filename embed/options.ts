@@ -49,8 +49,8 @@ export interface EmbedOptions<Settings = Record<string, string | number | boolea
   /** The directory with this node's certificate, created by `mprpc-raft cert node`, instead of `secret`. */
   readonly certs?: string | undefined;
   /**
-   * `host:port` to listen on. Default: the port of `address` on all interfaces, or only on loopback if `address` is a
-   * loopback address.
+   * `host:port` to listen on. Default: `address`, if its host is `localhost` or an IP address of this machine, and
+   * otherwise its port on all interfaces.
    */
   readonly listen?: string | undefined;
   /**

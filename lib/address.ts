@@ -107,3 +107,9 @@ export function getWildcardHost(): string {
   const interfaces = Object.values(networkInterfaces()).flat();
   return interfaces.some((it) => it?.family === "IPv6") ? "::" : "0.0.0.0";
 }
+
+/** Whether `host` is the IP address of one of this machine's interfaces. Host names are not resolved. */
+export function isOwnAddress(host: string): boolean {
+  const interfaces = Object.values(networkInterfaces()).flat();
+  return interfaces.some((it) => canonicalAddress(it!.address, 0) === canonicalAddress(host, 0));
+}

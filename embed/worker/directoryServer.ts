@@ -4,7 +4,7 @@ import type { NodeSite } from "../../cluster/node/nodeBootstrap.js";
 import { NodeSecurity } from "../../cluster/node/nodeSecurity.js";
 import { Supervisor } from "../../cluster/node/supervisor.js";
 import type { NodeSettings } from "../../cluster/settings.js";
-import { parseAddress, getWildcardHost, isLoopbackHost } from "../../lib/address.js";
+import { getWildcardHost, isLoopbackHost, isOwnAddress, parseAddress } from "../../lib/address.js";
 import { ConfigError } from "../../lib/configError.js";
 import { DirectoryGuard } from "../../lib/directoryGuard.js";
 import { getErrorCode } from "../../lib/errors.js";
@@ -294,10 +294,10 @@ function readSettings(
   return result;
 }
 
-/** This node's host name may not resolve yet, or may resolve to an address that is not local, as in a container. */
+/** Falls back to all interfaces, because a host name may not resolve yet, and an address may be translated, as in a container. */
 function getListenAddress(network: NetworkOptions | null): ServerAddress {
   if (network === null) return { host: "127.0.0.1", port: 0 };
   if (network.listen !== undefined) return network.listen;
   const { host, port } = parseAddress(network.address)!;
-  return { host: isLoopbackHost(host) ? host : getWildcardHost(), port };
+  return { host: isLoopbackHost(host) || isOwnAddress(host) ? host : getWildcardHost(), port };
 }

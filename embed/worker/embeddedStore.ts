@@ -14,11 +14,13 @@ const memoryShare = 1 / 4;
 const maxDefaultDataBytes = 1024 * MiB;
 const defaultHistoryBytes = 32 * MiB;
 
+/** Local connections act as `root`. That grants nothing new, because the application can read the data directory. */
+const localUser = new UserPrincipal("root");
+
 export const embeddedStore: EmbeddedApplication<KvServer, Settings> = {
   application: kvApplication,
-  // Local connections act as `root`. That grants nothing new, because the application can read the data directory.
-  localUser: new UserPrincipal("root"),
-  createReaper: (dataDir, server) => new LeaseReaper(dataDir, server),
+  localUser,
+  createReaper: (dataDir, server) => new LeaseReaper(dataDir, server, localUser),
 
   readSettings(config) {
     const settings = readSettings(config);

@@ -7,6 +7,8 @@ import { backoffMs } from "../../lib/backoff.js";
 import { clearTimeout, setTimeout, sleep } from "../../lib/timers.js";
 import { OperationKind, Outcome } from "../../proto/keyValue.js";
 import { MprpcController } from "../../rpc/mprpcController.js";
+import type { Principal } from "../../rpc/peerIdentity.js";
+import { getReason } from "../../rpc/status.js";
 import { deleteSocket, getPrefix, parsePrefix, probeHolder } from "../leaseHolder.js";
 
 const minRetryMs = 2;
@@ -19,12 +21,14 @@ const maxRevocationsInFlight = 128;
 export class LeaseReaper {
   readonly #dataDir: string;
   readonly #server: KvServer;
+  readonly #user: Principal;
   readonly #followed = new Set<string>();
   #retry: NodeJS.Timeout | undefined;
 
-  constructor(dataDir: string, server: KvServer) {
+  constructor(dataDir: string, server: KvServer, user: Principal) {
     this.#dataDir = dataDir;
     this.#server = server;
+    this.#user = user;
   }
 
   /** Follows the holders that are new. Resolves after one attempt to revoke the leases of those that are dead already. */
@@ -51,8 +55,9 @@ export class LeaseReaper {
           setTimeout(() => void revoke().catch(() => {}), lateGrantMs);
         }
         if (verdict !== "unknown") break;
-      } catch {
-        // A resource shortage or an overload is temporary. In the meantime, the leases still expire after their TTL.
+      } catch (error) {
+        // A resource shortage or an overload is temporary, but a denial is not. The leases still expire after their TTL.
+        if (getReason(error) === "denied") break;
       } finally {
         onChecked();
       }
@@ -72,7 +77,7 @@ export class LeaseReaper {
 
   async #revoke(lease: Uint8Array): Promise<void> {
     const controller = new MprpcController();
-    controller.origin = { protocolVersion: 2, peer: "", principal: { privileged: true } };
+    controller.origin = { protocolVersion: 2, peer: "", principal: this.#user };
     const operations = [{ kind: OperationKind.revoke, lease }];
     const { outcome } = await toPromise<StoreReply>((done) =>
       this.#server.store.txn({ operations }, controller, { format: () => {} }, done),

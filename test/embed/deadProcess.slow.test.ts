@@ -2,10 +2,12 @@ import { execFileSync } from "node:child_process";
 import { readdirSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import { describe, expect, test } from "vitest";
+import { command as user } from "../../cli/user.js";
 import type { StartNodeOptions } from "../../embed/index.js";
 import { eventually } from "../support/eventually.js";
 import { Subprocess } from "../support/subprocess.js";
 import { tempDir } from "../support/tempDir.js";
+import { outputOf, runInTerminal } from "../support/terminal.js";
 import { planInstances, runProgram, start, startProcess } from "./instances.js";
 
 const stay = "setInterval(() => {}, 1000);";
@@ -61,6 +63,22 @@ describe.runIf(process.platform === "linux")("the leases of a process", () => {
     await Promise.all([clerk.lock("job"), clerk.lock("n299")]);
     await eventually("the cleanup", async () => listSockets(dataDir).length === 1);
     expect(await clerk.tryLock("own")).toBeUndefined();
+  });
+
+  test.each([
+    ["are revoked", "root"],
+    ["are left to expire", "ada"],
+  ])("%s if the administrator is %s", async (_, admin) => {
+    const dataDir = tempDir();
+    await start({ dataDir });
+    const holder = await hold({ dataDir });
+    const login = { user: admin, password: "secret" };
+    const args = ["set", admin, "--admin", "--password", "-f", dataDir];
+    await outputOf(runInTerminal(user, args, { secrets: [login.password, login.password] }));
+    await kill(holder);
+    await eventually("the cleanup", async () => listSockets(dataDir).length === 0);
+    const { clerk } = await start({ dataDir, clerk: { login } });
+    expect((await clerk.tryLock("job")) !== undefined).toBe(admin === "root");
   });
 
   test("end with the worker thread that renews them", async () => {

@@ -158,6 +158,7 @@ testPage("docs/guides/tutorial.md", async (page, { own, nodes }) => {
   await first.run(shell("openssl"));
   const [output] = await Promise.all(nodes.map(start));
   await replay("visit 3");
+  expect(await first.run("ss -Hltn sport = :7000")).toContain(`${first.host}:7000`);
   await first.retry(`${shell("status").trim()} | grep "Tolerates 1 node failure"`);
 
   // A crash.
