@@ -14,7 +14,7 @@ export const cppPeerTable = {
    * withheld for `cppStartMs + (n - i) * cppStartMsPerNode`, or until it sends a request itself.
    */
   cppStartMs: integer(
-    6_150,
+    10_000,
     1,
     3_600_000,
     "With commandCodec=boost: how long Raft requests to a C++ node are withheld after it opens its port.",

@@ -13,6 +13,8 @@ import { guessDataDirectory, describeLogLocation } from "./disks.js";
 import { getQuorum, type BrokenLink, type Reachability } from "./reachability.js";
 
 const maxListedLinks = 4;
+const cppLogAdvice =
+  "If it is a C++ node, its log may be too long: it rewrites the whole log for each request, and falls behind beyond about 10,000 writes";
 const cppWarning =
   'a restart erases the data of a C++ node (see "npx mprpc-raft docs migrating-from-cpp")';
 
@@ -37,7 +39,7 @@ export function availabilityFindings(
       .map((node) => describeSilentNode(node, reachability, reports, hasLeader)),
     ...linkFindings(reachability),
     ...(hasLeader ? joining.map(describeJoining) : []),
-    ...nodes.flatMap(({ id }) => (reachability.isStalled(id) ? [describeStalled(id)] : [])),
+    ...nodes.filter(({ id }) => reachability.isStalled(id)).map(describeStalled),
     ...cppFindings(nodes),
   ];
 }
@@ -184,7 +186,7 @@ function describeSilentNode(
   if (isMixed)
     return {
       ...down,
-      remedy: `${advice}. Do not restart it until the cause is known: ${cppWarning}`,
+      remedy: `${advice}. ${cppLogAdvice}. Do not restart it until the cause is known: ${cppWarning}`,
     };
   const steps = [
     advice,
@@ -255,14 +257,14 @@ function describeJoining(node: number): Finding {
   };
 }
 
-function describeStalled(node: number): Finding {
+function describeStalled({ id: node, cppRole }: NodeStatus): Finding {
   return {
     id: "node-stalled",
     severity: "warning",
     node,
     what: `Node ${node} does not acknowledge the leader's requests`,
     why: "the node is reachable, but has not acknowledged heartbeats or log entries within the election timeout",
-    remedy: `Check disk health, CPU load and logs on node ${node}`,
+    remedy: `Check disk health, CPU load and logs on node ${node}${cppRole ? `. ${cppLogAdvice}` : ""}`,
   };
 }
 

@@ -176,6 +176,7 @@ it("explains why a single node withholds its status", () => {
 
 it("never advises restarting a node that may be a C++ node", () => {
   const { findings } = judge(createStatuses(3, { allowsCppNodes: true }, {}, "timed out"));
+  expect(findings[0]!.remedy).toContain("its log may be too long");
   expect(findings[0]!.remedy).toContain("a restart erases the data of a C++ node");
   expect(findings[0]!.remedy).not.toMatch(/then restart it/i);
 });
