@@ -10,6 +10,7 @@ import { RpcStatus } from "../../rpc/status.js";
 import type { CallOrigin } from "../../rpc/mprpcController.js";
 import type { ProviderLoad, RpcProvider } from "../../rpc/rpcProvider.js";
 import type { AccessPolicy } from "../accessPolicy.js";
+import { groupClients } from "./clientLoad.js";
 
 export type LoadReport = mprpc.maintenance.v1.NodeLoad.$Properties;
 
@@ -127,7 +128,7 @@ export class LoadMeter {
         p50Ms: times.quantileMs(0.5),
         p99Ms: times.quantileMs(0.99),
       })),
-      clients: clients.slice(0, clientsShown),
+      clients: groupClients(clients).slice(0, clientsShown),
       allCallsPerS: sum("callsPerS"),
       allBytesPerS: sum("bytesPerS"),
       elections: this.#samples.at(-1)!.term - this.#samples[0]!.term,
@@ -146,7 +147,7 @@ export class LoadMeter {
     while (this.#samples[0]!.atMs < atMs - sampledMs) this.#samples.shift();
   }
 
-  /** Returns per-client rates, busiest first. */
+  /** Returns the rates of each active connection. */
   #clientsSince(before: Counts, now: Counts, seconds: number) {
     const clients = Array.from(now.calls, ([origin, { calls, bytes }]) => {
       const then = before.calls.get(origin) ?? { calls: 0, bytes: 0 };
@@ -158,10 +159,10 @@ export class LoadMeter {
     });
     return clients
       .filter(({ callsPerS }) => callsPerS > 0)
-      .sort((a, b) => b.callsPerS - a.callsPerS || b.bytesPerS - a.bytesPerS)
       .map(({ origin, ...rates }) => ({
         peer: origin.peer,
         user: this.#config.access.getUserForOrigin(origin).name,
+        connections: 1,
         ...rates,
       }));
   }

@@ -5,8 +5,8 @@ import { Clerk } from "mprpc-raft/clerk";
 const writerCount = 2_000;
 const keyCount = 1_000;
 const value = Buffer.alloc(1_000, "v");
-// One Clerk would leave the leader idle between its batches. A node reports only its ten busiest connections.
-const clerks = Array.from({ length: 10 }, () => new Clerk(process.argv[2]));
+// One Clerk would leave the leader idle between its batches.
+const clerks = Array.from({ length: 50 }, () => new Clerk(process.argv[2]));
 
 async function keepWriting(clerk, key) {
   for (;;) await clerk.put(key, value).catch(() => {});

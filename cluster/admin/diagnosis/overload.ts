@@ -1,6 +1,12 @@
 import { getPeerHost } from "../../../lib/address.js";
-import { getDeployment, type LoadStatus, type NodeStatusReply } from "../../../proto/nodeStatus.js";
+import {
+  getDeployment,
+  type ClientLoad,
+  type LoadStatus,
+  type NodeStatusReply,
+} from "../../../proto/nodeStatus.js";
 import { formatBytes } from "../../../lib/bytes.js";
+import { getClientName, getShare, groupClients } from "../../status/clientLoad.js";
 import type { Finding } from "../apiTypes.js";
 
 /** Event-loop utilization above which a node is considered overloaded. */
@@ -14,16 +20,6 @@ const floodShare = 0.5;
 const floodCallsPerS = 100;
 const floodBytesPerS = 1_000_000;
 
-/** Aggregates the connections of one user, or of one host for anonymous clients. */
-interface Client {
-  readonly name: string;
-  connections: number;
-  callsPerS: number;
-  bytesPerS: number;
-  /** The connection with the highest request rate; `peer` is its address and port. */
-  busiest: { readonly peer: string; readonly callsPerS: number };
-}
-
 /** Reports overloaded nodes, and the responsible client if a single one dominates the load. */
 export function floodFindings(reports: readonly NodeStatusReply[]): Finding[] {
   const busy = reports.flatMap(({ id, status: { load } }) => {
@@ -32,16 +28,14 @@ export function floodFindings(reports: readonly NodeStatusReply[]): Finding[] {
   });
   const [first] = busy;
   if (first === undefined) return [];
-  const clients = aggregateClients(reports);
+  const [client] = groupClients(reports.flatMap(({ status }) => status.load?.clients ?? []));
   const sum = (name: "allCallsPerS" | "allBytesPerS"): number =>
     reports.reduce((total, { status }) => total + (status.load?.[name] ?? 0), 0);
   const [allCalls, allBytes] = [sum("allCallsPerS"), sum("allBytesPerS")];
-  const getShare = ({ callsPerS, bytesPerS }: Client): number =>
-    Math.max(callsPerS / allCalls || 0, bytesPerS / allBytes || 0);
-  const [client] = clients.toSorted((a, b) => getShare(b) - getShare(a));
+  const share = client ? getShare(client, allCalls, allBytes) : 0;
   // Client details are redacted for non-administrators.
   const isHidden = client === undefined;
-  if (isHidden || getShare(client) < floodShare || !isHeavyClient(client))
+  if (isHidden || share < floodShare || !isHeavyClient(client))
     return busy.map(({ id, state }) => ({
       id: "node-busy",
       severity: "warning",
@@ -53,24 +47,24 @@ export function floodFindings(reports: readonly NodeStatusReply[]): Finding[] {
           ? "Propose fewer commands, for example by combining several into one, or give the instance more CPU"
           : 'Identify the busiest clients ("load.clients" in "npx mprpc-raft status --json"), or spread reads across the other nodes (see "npx mprpc-raft docs data-model reads")',
     }));
-  const { name, connections, callsPerS, bytesPerS, busiest } = client;
+  const { peer, connections, callsPerS, bytesPerS } = client;
   const rate = `${count(callsPerS)} requests and ${formatBytes(bytesPerS)} per second`;
-  const measure = getShare(client) === callsPerS / allCalls ? "requests" : "bytes";
+  const measure = share === callsPerS / allCalls ? "requests" : "bytes";
   const over = connections === 1 ? "" : ` over ${connections} connections`;
-  const port = busiest.peer.slice(busiest.peer.lastIndexOf(":") + 1);
+  const port = peer.slice(peer.lastIndexOf(":") + 1);
   return [
     {
       id: "client-flood",
       severity: "warning",
       node: first.id,
-      what: `The ${name} is flooding the cluster`,
-      why: `it sends ${rate}${over}, ${percent(getShare(client))} of all ${measure}, and ${first.state}. This delays other clients`,
-      remedy: `Stop the client. To find its process, run "ss -tnp sport = :${port}" on ${getPeerHost(busiest.peer)}`,
+      what: `The ${getClientName(client)} is flooding the cluster`,
+      why: `it sends ${rate}${over}, ${percent(share)} of all ${measure}, and ${first.state}. This delays other clients`,
+      remedy: `Stop the client. To find its process, run "ss -tnp sport = :${port}" on ${getPeerHost(peer)}`,
     },
   ];
 }
 
-function isHeavyClient({ callsPerS, bytesPerS }: Client): boolean {
+function isHeavyClient({ callsPerS, bytesPerS }: ClientLoad): boolean {
   return callsPerS >= floodCallsPerS || bytesPerS >= floodBytesPerS;
 }
 
@@ -82,28 +76,6 @@ function describeOverload(id: number, { busy, rejectedPerS, stages }: LoadStatus
   if (busy < (queueMs > maxQueueMs ? maxBusyWithQueue : maxBusy)) return null;
   const state = `node ${id} is at ${percent(busy)} event-loop utilization`;
   return busy < maxBusy ? `${state}, with a median queue wait of ${count(queueMs)} ms` : state;
-}
-
-function aggregateClients(reports: readonly NodeStatusReply[]): Client[] {
-  const clients = new Map<string, Client>();
-  for (const { status } of reports)
-    for (const { peer, user, callsPerS, bytesPerS } of status.load?.clients ?? []) {
-      const name = user === "" ? `client ${getPeerHost(peer)}` : `user ${user}`;
-      const busiest = { peer, callsPerS };
-      const client = clients.get(name) ?? {
-        name,
-        connections: 0,
-        callsPerS: 0,
-        bytesPerS: 0,
-        busiest,
-      };
-      clients.set(name, client);
-      client.connections++;
-      client.callsPerS += callsPerS;
-      client.bytesPerS += bytesPerS;
-      if (callsPerS > client.busiest.callsPerS) client.busiest = busiest;
-    }
-  return [...clients.values()];
 }
 
 function count(perS: number): string {

@@ -26,7 +26,7 @@ function doNextIn(...args: Parameters<typeof createStatuses>): string {
 }
 
 function connection(peer: string, callsPerS: number, user = "") {
-  return { peer, callsPerS, user };
+  return { peer, callsPerS, user, connections: 1 };
 }
 
 describe("the verdict", () => {

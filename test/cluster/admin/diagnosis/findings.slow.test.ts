@@ -77,7 +77,7 @@ describe("a finding prints the figure that triggered it", () => {
   });
 
   test("the share of the bytes for a client that sends few requests", () => {
-    const clients = [{ peer: "10.0.0.9:1", callsPerS: 10, bytesPerS: 9e6 }];
+    const clients = [{ peer: "10.0.0.9:1", callsPerS: 10, bytesPerS: 9e6, connections: 1 }];
     const load = { busy: 1, allCallsPerS: 1000, allBytesPerS: 1e7, clients };
     expect(findAll(3, { load })[0]!.why).toContain("90% of all bytes");
   });
