@@ -1,9 +1,6 @@
 /** How a command reaches the node in an application's `dataDir`. */
 import { once } from "node:events";
-import { readdirSync } from "node:fs";
-import path from "node:path";
-import { readMemberState } from "../cluster/identity/quarantine.js";
-import { findNodeIds } from "../cluster/nodeDirectories.js";
+import { findApplicationWithoutAddress } from "../cluster/identity/quarantine.js";
 import { LocalRoute } from "../embed/localClerk.js";
 import { resolveOptions } from "../embed/options.js";
 import { connectToOwner, matchesOwner, readOwnerFile } from "../embed/ownerFile.js";
@@ -49,12 +46,7 @@ export async function hasStoreWithoutAddress(dataDir: string): Promise<boolean> 
     if (await isRunning(dataDir)) return false;
     throw error;
   }
-  const [id] = findNodeIds(readdirSync(dataDir));
-  const state = id === undefined ? null : await readMemberState(path.join(dataDir, `node${id}`));
-  const { application, members: list } = state ?? {};
-  return (
-    application === "kv" && list?.members.length === 1 && list.members[0]!.addresses.length === 0
-  );
+  return (await findApplicationWithoutAddress(dataDir)) === "kv";
 }
 
 async function isRunning(dataDir: string): Promise<boolean> {

@@ -101,6 +101,8 @@ async function set({ access, name, values, terminal }: RoleContext): Promise<str
 }
 
 async function remove({ access, name }: RoleContext): Promise<string> {
+  if (!(await access.list()).roles.some((role) => role.name === name))
+    throw new Error(`there is no role ${name}: see "npx mprpc-raft role list"`);
   await access.change({ remove_role: name });
-  return "";
+  return `Removed role ${name}\n`;
 }

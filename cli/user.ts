@@ -147,13 +147,31 @@ async function newPassword(terminal: Terminal): Promise<string> {
 }
 
 async function remove({ access, name }: UserContext): Promise<string> {
+  await findUser(access, name);
   await access.change({ remove_user: name });
-  return `If ${name} has a certificate, also run "npx mprpc-raft cert revoke DIR ${name}". Otherwise it works again if the user is recreated or access control is disabled\n`;
+  return `Removed user ${name}. If it has a certificate, also run ${formatRevocation(name)}. Otherwise that works again if the user is recreated or access control is disabled\n`;
 }
 
 async function revoke({ access, name, id }: UserContext): Promise<string> {
   if (!/^([0-9a-f]{2})+$/i.test(id))
     throw new UsageError(`ID must be a token ID from "user list", not ${JSON.stringify(id)}`);
-  await access.change({ remove_secret: { user: name, id: Buffer.from(id, "hex") } });
-  return "";
+  const { secrets } = await findUser(access, name);
+  const secret = secrets.find((it) => toHex(it.id) === id.toLowerCase());
+  if (secret === undefined)
+    throw new Error(`user ${name} has no token ${id}: see "npx mprpc-raft user list"`);
+  await access.change({ remove_secret: { user: name, id: secret.id } });
+  return `Revoked token ${id} of user ${name}\n`;
+}
+
+/** The cluster accepts the removal of what does not exist, so that it can be retried. That would hide a typo. */
+async function findUser(access: AccessClient, name: string): Promise<mprpc.access.v1.User> {
+  const user = (await access.list()).users.find((it) => it.name === name);
+  if (user !== undefined) return user;
+  throw new Error(
+    `there is no user ${name}: see "npx mprpc-raft user list". To revoke a certificate for that name, run ${formatRevocation(name)}`,
+  );
+}
+
+function formatRevocation(name: string): string {
+  return `"npx mprpc-raft cert revoke DIR ${name}"`;
 }

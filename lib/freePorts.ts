@@ -11,6 +11,8 @@ export async function freePorts(count: number): Promise<number[]> {
   const found = new Map<number, Server>();
   while (found.size < count) {
     const port = randomInt(minPort, portsEnd);
+    // A node's admin and etcd ports default to its own port plus 1,000 and 2,000.
+    if ([...found.keys()].some((it) => [1_000, 2_000].includes(Math.abs(it - port)))) continue;
     const server = await listenOn(port);
     if (server !== null) found.set(port, server);
   }

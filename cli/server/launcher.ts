@@ -1,9 +1,11 @@
 import { mkdir } from "node:fs/promises";
 import { join } from "node:path";
 import { performance } from "node:perf_hooks";
+import { findApplicationWithoutAddress } from "../../cluster/identity/quarantine.js";
 import type { NodeAddress } from "../../config/mprpcConfig.js";
+import { ConfigError } from "../../lib/configError.js";
 import { checkStoreUser } from "../../lib/storeUser.js";
-import { formatAddress } from "../../lib/address.js";
+import { formatAddress, wildcardHosts } from "../../lib/address.js";
 import { serverStopSignals } from "../commandLine.js";
 import { ChildNode } from "./childNode.js";
 
@@ -60,9 +62,23 @@ type LauncherTiming = Readonly<typeof timingDefaults>;
  * @throws Error if the data directory can't be used.
  */
 export async function launch(config: LauncherConfig): Promise<number> {
-  checkStoreUser(config.dataDir);
   await mkdir(config.dataDir, { recursive: true });
   return new Launcher(config).run();
+}
+
+/** @throws Error if the directory holds the store of another user, or of an application. */
+export async function checkLaunchDirectory(
+  dataDir: string,
+  nodes: readonly NodeAddress[],
+): Promise<void> {
+  checkStoreUser(dataDir);
+  // A server that is listed under a wildcard has no address either.
+  if (nodes.some(({ host }) => wildcardHosts.includes(host))) return;
+  // If the directory is unreadable or corrupt, its node reports that.
+  if (!(await findApplicationWithoutAddress(dataDir).catch(() => undefined))) return;
+  const problem =
+    "holds the store of an application that has no address: choose another directory with --data-dir";
+  throw new ConfigError(dataDir, 0, problem);
 }
 
 class Launcher {

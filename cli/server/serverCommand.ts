@@ -22,7 +22,12 @@ import { MprpcChannel } from "../../rpc/mprpcChannel.js";
 import { checkSecret, createSecretTls } from "../../rpc/tls/sharedSecret.js";
 import { createClientTlsOptions } from "../../rpc/tls/tlsDirectory.js";
 import { readSettings } from "../../kvserver/settings.js";
-import { launch, type LaunchedStatus, type SignalSource } from "./launcher.js";
+import {
+  checkLaunchDirectory,
+  launch,
+  type LaunchedStatus,
+  type SignalSource,
+} from "./launcher.js";
 import type { StartMode } from "../../cluster/node/nodeStorage.js";
 import { ScriptSignals, stopWhenParentDies } from "./parentWatch.js";
 import { parseAddressList, joinFlags, parseJoinOptions, parseOwnAddress } from "./joinFlags.js";
@@ -101,6 +106,7 @@ export const command: Command<typeof flags> = {
     if (args.newNodes !== null) {
       // Validate before creating the file; otherwise rerunning the corrected command would fail because it exists.
       readSettings(noConfigFile, terminal.env, args.settings);
+      await checkLaunchDirectory(args.dataDir, []);
       await writeConfigWithFreePorts(args.configPath, args.newNodes);
     }
     return nodeId === null ? runAll(args, terminal) : runOne(args, () => runNode(args, nodeId));
@@ -129,6 +135,7 @@ async function runAll(args: RunArguments, terminal: Terminal): Promise<number> {
   // Report invalid settings once, instead of once per node.
   readSettings(configFile, terminal.env, args.settings);
   if (args.certs !== undefined) checkCertsRoot(args.certs, configFile.nodes);
+  await checkLaunchDirectory(args.dataDir, configFile.nodes);
   for (const warning of configFile.warnings) terminal.writeErr(`${warning}\n`);
   const script = resolvePackageFile("dist/kvserver/main.js");
   const { certs, secret, secretFile, configPath } = args;

@@ -11,6 +11,7 @@ import { getErrorCode } from "../../lib/errors.js";
 import type { Logger } from "../../lib/logger.js";
 import { nodeFs } from "../../lib/nodeFs.js";
 import type { StorageFs } from "../../lib/storageFs.js";
+import { findNodeIds } from "../nodeDirectories.js";
 import {
   getMemberFilePath,
   readMemberFile,
@@ -77,4 +78,14 @@ export async function exists(fs: StorageFs, file: string): Promise<boolean> {
 
 function getMarkerPath(directory: string): string {
   return `${directory}.rebuilding`;
+}
+
+/** Returns the application of the node in `dataDir`, if it is an embedded node that has never had an address. */
+export async function findApplicationWithoutAddress(dataDir: string): Promise<string | undefined> {
+  const [id] = findNodeIds(await nodeFs.list(dataDir));
+  const state = id === undefined ? null : await readMemberState(path.join(dataDir, `node${id}`));
+  const members = state?.members?.members ?? [];
+  return members.length === 1 && members[0]!.addresses.length === 0
+    ? state!.application
+    : undefined;
 }

@@ -83,10 +83,20 @@ it("create users, and grant and revoke permissions", async () => {
 
   await output(user, 'set ada --role ""', root);
   expect((await run(kv, "put a/x 1", ada)).err).toContain("permission denied");
-  await output(user, `revoke ada ${id.exec(users)![1]}`, root);
+  for (const [command, line, problem] of [
+    [user, "remove adda", "cert revoke DIR adda"],
+    [user, `revoke adda ${id.exec(users)![1]}`, "no user adda"],
+    [user, "revoke ada 00", "no token 00"],
+    [role, "remove writers", "no role writers"],
+  ] as const)
+    expect(await run(command as typeof user, line, root)).toMatchObject({
+      code: 1,
+      err: expect.stringContaining(problem),
+    });
+  expect(await output(user, `revoke ada ${id.exec(users)![1]}`, root)).toContain("Revoked token");
   expect((await run(kv, "put a/x 1", ada)).err).toContain("authentication failed");
   expect(await output(user, "remove ada", root)).toContain("cert revoke DIR ada");
-  await output(role, "remove writer", root);
+  expect(await output(role, "remove writer", root)).toBe("Removed role writer\n");
   expect(await output(user, "list", root)).toBe("root --admin --password\n");
 
   // Removing the last administrator would lock out user management.

@@ -1,8 +1,10 @@
 import { existsSync, mkdirSync, readdirSync, symlinkSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { expect, test } from "vitest";
+import { command as server } from "../../cli/server/serverCommand.js";
 import { execute } from "../support/subprocess.js";
 import { tempDir } from "../support/tempDir.js";
+import { runInTerminal } from "../support/terminal.js";
 import { start } from "./instances.js";
 
 test.each([".next", ".nuxt", ".output", ".svelte-kit"])("nothing is stored in %s", async (name) => {
@@ -34,4 +36,19 @@ test("a directory with the application's own files is not hidden from git", asyn
   writeFileSync(path.join(dataDir, "seed.csv"), "");
   await start({ dataDir });
   expect(existsSync(path.join(dataDir, ".gitignore"))).toBe(false);
+});
+
+test("the launcher leaves an application's store alone", async () => {
+  const project = tempDir();
+  const dataDir = path.join(project, "data");
+  await (await start({ dataDir })).close();
+  const before = readdirSync(project, { recursive: true });
+  for (const args of [
+    ["-n", "3", "-f", path.join(project, "nodes.conf")],
+    ["-f", "nodes.conf"],
+  ]) {
+    const { err } = await runInTerminal(server, [...args, "--data-dir", dataDir]);
+    expect(err).toContain("choose another directory");
+  }
+  expect(readdirSync(project, { recursive: true })).toEqual(before);
 });

@@ -125,7 +125,7 @@ testPage("README.md", async (page, { own }) => {
   await own.stop();
 
   const [server, clerk] = page.shell("dist/clerk/main.js").split("\n");
-  const inPackage = "cd node_modules/mprpc-raft; KV_DATA_DIR=~/data";
+  const inPackage = "cd node_modules/mprpc-raft; KV_DATA_DIR=~/cluster";
   await own.start(`${inPackage} ${server}`).prints("kv get x");
   await own.run(`${inPackage} ${clerk!.replace(" #", " -n 5 #")}`);
 });
