@@ -23,8 +23,8 @@ const imports = {
   raft: belowRaft,
   "raft/core": ["lib/splitBrainError", "lib/bytes"],
   clerk: [...belowRaft, "config"],
-  "clerk/adapters": ["clerk/index", "clerk/clerkError", "lib"],
-  "clerk/recipes": ["clerk/index", "clerk/clerkError", "lib"],
+  "clerk/adapters": ["clerk/index", "clerk/clerkError", "clerk/scan", "lib"],
+  "clerk/recipes": ["clerk/index", "clerk/clerkError", "clerk/scan", "lib"],
   "clerk/main": [...belowEmbed, "cli"],
   cluster: belowCluster,
   // As in etcd, the Lock and Election services run the client's algorithm. The admin UI reads the recipes' keys.
@@ -116,6 +116,7 @@ const offers = {
     "linearizableReads",
     "logClock",
     "pendingRequests",
+    "proposals",
     "replicaParts",
     "stateChecks",
   ],

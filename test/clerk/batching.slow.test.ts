@@ -168,6 +168,7 @@ test.each([1, 1_000])(
       for (let i = 0; i < puts; i++) transaction.put(`${at}/${i}`, new Uint8Array(400));
       return transaction.commit();
     };
+    expect((await cluster.status()).snapshotIndex).toBe(0);
     await Promise.all(times(8_000 / puts, write));
     await eventually("a snapshot", async () => (await cluster.status()).snapshotIndex > 0);
   },

@@ -86,7 +86,7 @@ function drawCommands(
 }
 
 /** Starts all commands without awaiting any of them. */
-async function compare(pipeline: readonly Command[]): Promise<void> {
+async function expectSameResults(pipeline: readonly Command[]): Promise<void> {
   const checks = pipeline.map(async ([name, ours, theirs]) => {
     const [actual, expected] = await Promise.all([
       ours().catch((error: ClerkError) => error.code),
@@ -121,7 +121,7 @@ test.runIf(hasTool("redis-server"))("pipelines at a follower behave as on Redis"
     );
   for (let round = 0; round < 300; round++) {
     // A write may overtake an earlier read, and ranges are not ordered.
-    await compare([...draw("writes", 10), ...draw("reads", 6)]);
-    await compare(draw("ranges", 1));
+    await expectSameResults([...draw("writes", 10), ...draw("reads", 6)]);
+    await expectSameResults(draw("ranges", 1));
   }
 });

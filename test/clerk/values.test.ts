@@ -7,6 +7,8 @@ import { Queue } from "../../clerk/recipes/index.js";
 import { startNode } from "../../embed/index.js";
 import { withStore } from "./fakeCluster.js";
 
+const stored = (id: number) => ({ id, name: "Ada", born: new Date(0) });
+
 test("the schema's result is stored, and returned by update", () =>
   withStore(async ({ clerk }) => {
     let ids = 0;
@@ -17,7 +19,6 @@ test("the schema's result is stored, and returned by update", () =>
     });
     const users = clerk.json("user/", schema);
     const input = { name: " Ada ", born: 0, isAdmin: true };
-    const stored = (id: number) => ({ id, name: "Ada", born: new Date(0) });
     await users.put("a", input);
     await users.transaction().put("b", input).commit();
     expect(await users.update("c", () => input)).toEqual(stored(3));

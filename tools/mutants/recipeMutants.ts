@@ -35,7 +35,7 @@ export const recipeMutants: readonly Mutant[] = [
   {
     name: "unfenced acknowledgment",
     breaks: "a late commit takes effect twice, or deletes a newer job with the same ID",
-    layer,
+    layer: "jobs",
     file: claim,
     from: "this.#fence(transaction).check(this.#keys.message, this.message.revision)",
     to: "transaction.in(this.#store)",

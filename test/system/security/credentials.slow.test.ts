@@ -80,10 +80,11 @@ async function getNodeOptions() {
   return { dataDir: path.join(directory, "data"), address, peers: [address], secret };
 }
 
+const scrape = (url: string) =>
+  runInTerminal(admin, ["prometheus", url], { env: { KV_SECRET: secret } });
+
 test("the admin command names adminPort, and keeps a token off the network", async () => {
   expect((await runAdmin([])).err).toMatch(/needs no link.*adminPort/);
-  const scrape = (url: string) =>
-    runInTerminal(admin, ["prometheus", url], { env: { KV_SECRET: secret } });
   expect(await scrape("http://10.0.0.1:30016")).toMatchObject({ code: 2, out: "" });
   for (const url of ["https://10.0.0.1:30016", "http://[::1]:30016"])
     expect((await scrape(url)).code).toBe(0);

@@ -61,9 +61,10 @@ test("the fast path always agrees with the general decoder", () => {
   );
 });
 
+const encode = (request: number[], kind?: number) =>
+  encodeWrite(Uint8Array.from(request), bytes(""), { maxKeys: 1, maxBytes: 1 }, kind);
+
 test("no fast path throws or disagrees on a padded varint that the decoder accepts", () => {
-  const encode = (request: number[], kind?: number) =>
-    encodeWrite(Uint8Array.from(request), bytes(""), { maxKeys: 1, maxBytes: 1 }, kind);
   const verdicts = new Set<boolean>();
   for (let padded = 0; padded < 8; padded++)
     for (let padding = 0; padding < 10; padding++)
