@@ -7,9 +7,9 @@ import type { MethodDescriptor } from "../rpc/service.js";
 import { RpcStatus } from "../rpc/status.js";
 import { isFromLeader, readMembers, type ClusterMember, type MemberList } from "./memberList.js";
 import { checkInteger, checkOptions, invalidArgument } from "./clerkError.js";
-import { callOptionNames, type CallOptions, type Request } from "./call.js";
+import { callOptionNames, type CallOptions, type Request } from "./calls/call.js";
 import type { Endpoint } from "./endpoint.js";
-import type { Calls, RunOptions } from "./calls.js";
+import type { Calls, RunOptions } from "./calls/calls.js";
 import { unsent, type AttemptFailure, type NodeReply } from "./serverNode.js";
 
 /** Added to the attempt timeout, because the leader may first wait for a previous membership change. */

@@ -5,7 +5,7 @@ import { LinkedList } from "../lib/linkedList.js";
 import { Outcome } from "../proto/keyValue.js";
 import { maxTransferMs } from "../rpc/options.js";
 import { RpcStatus } from "../rpc/status.js";
-import type { Call } from "./call.js";
+import type { Call } from "./calls/call.js";
 import { V1Stub } from "./cpp/v1Stub.js";
 import type { ClerkOptions } from "./options.js";
 import {

@@ -14,7 +14,7 @@ export type {
   StageTimes,
 } from "../proto/nodeStatus.js";
 export type { SharedSecret } from "../rpc/tls/sharedSecret.js";
-export type { CallOptions } from "./call.js";
+export type { CallOptions } from "./calls/call.js";
 export type { Clock } from "./clock.js";
 export type { ItemStream } from "./itemStream.js";
 export type { ClusterMember, MemberList } from "./memberList.js";
@@ -56,7 +56,7 @@ export type {
   Transaction,
   TransactionResult,
 } from "./transaction.js";
-export type { UpdateOptions } from "./updates.js";
+export type { UpdateOptions } from "./calls/updates.js";
 export type { KeyValue, Key, KeyRange } from "./view.js";
 export type {
   DeleteEvent,

@@ -13,8 +13,8 @@ import {
 } from "../proto/keyValue.js";
 import type { Init } from "../proto/keyValueCodecs.js";
 import { replicated } from "../proto/limits.js";
-import type { CallOptions } from "./call.js";
-import type { Calls } from "./calls.js";
+import type { CallOptions } from "./calls/call.js";
+import type { Calls } from "./calls/calls.js";
 import type { ItemSource } from "./itemStream.js";
 import { checkInteger, invalidArgument } from "./clerkError.js";
 import type { KeyRange, View } from "./view.js";

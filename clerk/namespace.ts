@@ -11,8 +11,8 @@ import {
   type RangeRead,
   type KvReply,
 } from "../proto/keyValue.js";
-import { callOptionNames, type CallOptions } from "./call.js";
-import type { Calls } from "./calls.js";
+import { callOptionNames, type CallOptions } from "./calls/call.js";
+import type { Calls } from "./calls/calls.js";
 import { ItemStream, type ItemSource } from "./itemStream.js";
 import { json, text, type Schema, type ValueCodec } from "./codecs.js";
 import { checkOptions, checkInteger, ClerkError, invalidArgument, rethrow } from "./clerkError.js";
@@ -32,7 +32,7 @@ import type { LeaseManager } from "./locks/leaseManager.js";
 import { lock, tryLock, withLock, type Held, type Lock, type LockOptions } from "./locks/lock.js";
 import { QueueClient } from "./locks/queueClient.js";
 import { getQueueName } from "./locks/waitQueue.js";
-import { listNamedKeys } from "./pendingKeys.js";
+import { listNamedKeys } from "./calls/pendingKeys.js";
 import {
   addOperation,
   appendOperation,
@@ -42,7 +42,7 @@ import {
   Transaction,
   type PutSettings,
 } from "./transaction.js";
-import type { UpdateOptions, Updates } from "./updates.js";
+import type { UpdateOptions, Updates } from "./calls/updates.js";
 import { View, type KeyValue, type Key, type KeyRange } from "./view.js";
 import { Watch, type WatchOptions } from "./watch/watchEvents.js";
 import { AsyncResource } from "node:async_hooks";

@@ -12,8 +12,8 @@ import {
   type KvReply,
 } from "../proto/keyValue.js";
 import type { Init } from "../proto/keyValueCodecs.js";
-import { callOptionNames, type CallOptions } from "./call.js";
-import type { Calls } from "./calls.js";
+import { callOptionNames, type CallOptions } from "./calls/call.js";
+import type { Calls } from "./calls/calls.js";
 import { checkInteger, checkOptions, ClerkError, invalidArgument } from "./clerkError.js";
 import {
   readSettingNames,
@@ -24,7 +24,7 @@ import {
 } from "./list.js";
 import type { Lease } from "./locks/lease.js";
 import type { Held } from "./locks/lock.js";
-import { listNamedKeys } from "./pendingKeys.js";
+import { listNamedKeys } from "./calls/pendingKeys.js";
 import { toBytes, type KeyValue, type Key, type KeyRange, type View } from "./view.js";
 import { equalBytes, noBytes } from "../lib/bytes.js";
 

@@ -1,7 +1,7 @@
 /** `mprpc-raft admin`: credentials for the admin port, derived from the shared secret. */
 import { createAdminToken } from "../cluster/admin/http/adminTokens.js";
 import { isLoopbackHost } from "../lib/address.js";
-import { loadSharedSecret } from "../lib/secretFile.js";
+import { loadSharedSecret } from "../lib/files/secretFile.js";
 import { type SharedSecret, createSecretTls, serverName } from "../rpc/tls/sharedSecret.js";
 import { exitCodes, parseInteger, UsageError, type Command } from "./commandLine.js";
 import { reachAllMembers } from "./openClerk.js";

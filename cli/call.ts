@@ -12,7 +12,7 @@ import {
   type Terminal,
   type Values,
 } from "./commandLine.js";
-import { loadSharedSecret, checkCredential } from "../lib/secretFile.js";
+import { loadSharedSecret, checkCredential } from "../lib/files/secretFile.js";
 import { createSecretTls } from "../rpc/tls/sharedSecret.js";
 import { escapeControls, printableJson } from "../lib/escape.js";
 import { formatDeclaration, findDeclared, formatSignatures } from "./call/describe.js";

@@ -19,7 +19,7 @@ import {
   type Terminal,
   type Values,
 } from "./commandLine.js";
-import { nodeFs } from "../lib/nodeFs.js";
+import { nodeFs } from "../lib/files/nodeFs.js";
 
 const description = `Inspects and exports the data directory of a stopped node. The directory is not
 modified, but it is locked, so the node can't start until the command exits.

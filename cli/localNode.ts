@@ -6,8 +6,8 @@ import { resolveOptions } from "../embed/options.js";
 import { connectToOwner, matchesOwner, readOwnerFile } from "../embed/ownerFile.js";
 import type { EmbeddedNode } from "../embed/startNode.js";
 import { getErrorCode } from "../lib/errors.js";
-import { resolveDataLinks } from "../lib/links.js";
-import { checkStoreUser } from "../lib/storeUser.js";
+import { resolveDataLinks } from "../lib/files/links.js";
+import { checkStoreUser } from "../lib/files/storeUser.js";
 import { printError, type Terminal } from "./commandLine.js";
 
 /** @throws Error if no node is running in `directory`. */

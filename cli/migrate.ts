@@ -17,7 +17,7 @@ import {
 } from "./commandLine.js";
 import { escapeBytes } from "../lib/escape.js";
 import { getErrorMessage } from "../lib/errors.js";
-import { nodeFs } from "../lib/nodeFs.js";
+import { nodeFs } from "../lib/files/nodeFs.js";
 import { parseBytes } from "./kv/notation.js";
 import { clusterFlags, parseTimeout, withClerk } from "./openClerk.js";
 import { bytes } from "../clerk/codecs.js";

@@ -5,7 +5,7 @@ import { callMethod } from "../clerk/clusterMembers.js";
 import { type Login, type Security } from "../clerk/login.js";
 import { LeaseHolder } from "../embed/leaseHolder.js";
 import { LocalClerk, LocalRoute } from "../embed/localClerk.js";
-import { resolveDataLinks } from "../lib/links.js";
+import { resolveDataLinks } from "../lib/files/links.js";
 import { findLocalRoute, hasStoreWithoutAddress, openStore } from "./localNode.js";
 import { stripComment } from "../lib/comments.js";
 import {
@@ -21,7 +21,7 @@ import {
   readSecretFile,
   checkCredential,
   getCredentialVariable,
-} from "../lib/secretFile.js";
+} from "../lib/files/secretFile.js";
 import { RpcError, RpcStatus } from "../rpc/status.js";
 import { getInternals } from "../clerk/clerk.js";
 import type { RpcChannel } from "../rpc/index.js";

@@ -5,7 +5,11 @@
  *     command   head (see commandHead.ts) | bytes
  */
 import { getU32, putU32 } from "../lib/bytes.js";
-import { describeUnsupportedFormat, fileFormat, firstBackupFormat } from "../lib/fileFormat.js";
+import {
+  describeUnsupportedFormat,
+  fileFormat,
+  firstBackupFormat,
+} from "../lib/files/fileFormat.js";
 import { getU48, hasHead, putU48 } from "./commandHead.js";
 import { SnapshotFormatError } from "./rawStateMachine.js";
 

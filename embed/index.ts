@@ -10,7 +10,11 @@ export { RemovedError } from "../cluster/node/removedError.js";
 export { StateDivergedError } from "../cluster/replica/stateChecks.js";
 export { ConfigError } from "../lib/configError.js";
 export type { Logger } from "../lib/logger.js";
-export { StorageError, storageErrorCodes, type StorageErrorCode } from "../lib/storageError.js";
+export {
+  StorageError,
+  storageErrorCodes,
+  type StorageErrorCode,
+} from "../lib/files/storageError.js";
 export type { NodeEvents } from "./publicHandle.js";
 export type { NodeRole } from "./clusterLink.js";
 export type { EmbedOptions } from "./options.js";

@@ -11,9 +11,9 @@ import { lstatSync, renameSync, rmSync } from "node:fs";
 import { createServer, type Server, type Socket } from "node:net";
 import { join } from "node:path";
 import { inBackground } from "../lib/background.js";
-import { connectToHolder, withShortPath } from "../lib/dirLock.js";
+import { connectToHolder, withShortPath } from "../lib/files/dirLock.js";
 import { getErrorCode } from "../lib/errors.js";
-import { checkStoreUser } from "../lib/storeUser.js";
+import { checkStoreUser } from "../lib/files/storeUser.js";
 
 /** `holder.<pid>.<prefix>.<hash of the inode>` */
 const holderName = /^holder\.(\d+)\.([0-9a-f]{10})\.([0-9a-f]{8})$/;

@@ -9,10 +9,10 @@ import {
 } from "../lib/address.js";
 import { ConfigError } from "../lib/configError.js";
 import { formatNonObject, formatValue, getErrorCode } from "../lib/errors.js";
-import { resolveDataLinks, resolveLinks } from "../lib/links.js";
+import { resolveDataLinks, resolveLinks } from "../lib/files/links.js";
 import type { Logger } from "../lib/logger.js";
 import { checkOptionNames, type OptionNames } from "../lib/optionNames.js";
-import { systemError } from "../lib/storageError.js";
+import { systemError } from "../lib/files/storageError.js";
 import type { ServerAddress } from "../rpc/index.js";
 import { readdirSync } from "node:fs";
 

@@ -4,7 +4,7 @@ import { RemovedError } from "../cluster/node/removedError.js";
 import { StateDivergedError } from "../cluster/replica/stateChecks.js";
 import { ConfigError } from "../lib/configError.js";
 import { asError } from "../lib/errors.js";
-import { StorageError } from "../lib/storageError.js";
+import { StorageError } from "../lib/files/storageError.js";
 import { RpcError } from "../rpc/status.js";
 import type { WorkerOptions } from "./options.js";
 import { SplitBrainError } from "../lib/splitBrainError.js";

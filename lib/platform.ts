@@ -7,7 +7,7 @@ import { readFileSync } from "node:fs";
 import { freemem, totalmem } from "node:os";
 import { dirname, join } from "node:path";
 import { getErrorCode } from "./errors.js";
-import { callOnPath, Descriptor } from "./fileCalls.js";
+import { callOnPath, Descriptor } from "./files/fileCalls.js";
 import { findShortage } from "./shortage.js";
 import { sleep } from "./timers.js";
 

@@ -51,6 +51,19 @@ const imports = {
 
 /** A layer offers its top-level files, each `index.ts`, and these modules. The rest is private. */
 const offers = {
+  "lib/files": [
+    "dirLock",
+    "directoryGuard",
+    "fileCalls",
+    "fileFormat",
+    "fileTimestamp",
+    "links",
+    "nodeFs",
+    "secretFile",
+    "storageError",
+    "storageFs",
+    "storeUser",
+  ],
   "rpc/http": ["crossSite", "httpError"],
   "rpc/services": ["gen/services"],
   "rpc/tls": ["revokedKeys", "sharedSecret", "tlsFiles", "tlsDirectory", "tlsOptions"],

@@ -1,7 +1,7 @@
 import { anyAborted } from "../../lib/abortListeners.js";
 import { setAsyncDispose } from "../../lib/asyncDispose.js";
 import { WaitQueue, type QueueEntries } from "./waitQueue.js";
-import { callOptionNames, type CallOptions } from "../call.js";
+import { callOptionNames, type CallOptions } from "../calls/call.js";
 import { ItemStream } from "../itemStream.js";
 import { checkOptions } from "../clerkError.js";
 import { toBytes, View } from "../view.js";

@@ -1,7 +1,7 @@
 import { OperationKind, Outcome, Relation, Target } from "../../proto/keyValue.js";
 import type { QueueStore, Waiter, WaitQueue } from "./waitQueue.js";
-import type { CallOptions } from "../call.js";
-import type { Calls } from "../calls.js";
+import type { CallOptions } from "../calls/call.js";
+import type { Calls } from "../calls/calls.js";
 import { ClerkError, isUnknownRevision, rethrow } from "../clerkError.js";
 import { Changes, type Subscription } from "../watch/changes.js";
 import { canTryAgain, createLeaseError, type LeaseOptions, type ManagedLease } from "./lease.js";

@@ -6,8 +6,8 @@ import type {
   ReadRequest,
   WatchEvent as StoredEvent,
 } from "../../proto/keyValue.js";
-import { callOptionNames, type CallOptions } from "../call.js";
-import type { Calls } from "../calls.js";
+import { callOptionNames, type CallOptions } from "../calls/call.js";
+import type { Calls } from "../calls/calls.js";
 import { ItemStream, type ItemSource } from "../itemStream.js";
 import {
   checkInteger,

@@ -2,8 +2,8 @@
 import { existsSync } from "node:fs";
 import { appendFile, readdir, readFile } from "node:fs/promises";
 import { basename, dirname, join } from "node:path";
-import { makeDirectory, nodeFs } from "../../lib/nodeFs.js";
-import { replaceFile } from "../../lib/storageFs.js";
+import { makeDirectory, nodeFs } from "../../lib/files/nodeFs.js";
+import { replaceFile } from "../../lib/files/storageFs.js";
 import { readRevocationList, revocationListFile } from "../../rpc/tls/tlsDirectory.js";
 import type { CertificateAuthority, Issued } from "./certificateAuthority.js";
 

@@ -2,7 +2,7 @@ import {
   corruptionAdvice,
   type StorageError,
   type StorageErrorCode,
-} from "../../lib/storageError.js";
+} from "../../lib/files/storageError.js";
 import type { NodeInspection } from "../../cluster/backup/inspectDirectory.js";
 
 /** A corruption, as reported by the `mprpc-raft data` commands. */

@@ -1,6 +1,6 @@
 /** `mprpc-raft data verify`: checks every checksum, and that the files are consistent with each other. */
 import type { Inspection } from "../../raft/persister/inspection.js";
-import { StorageError } from "../../lib/storageError.js";
+import { StorageError } from "../../lib/files/storageError.js";
 import { toHex } from "../../lib/bytes.js";
 import { exitCodes } from "../commandLine.js";
 import {

@@ -4,7 +4,7 @@ import { performance } from "node:perf_hooks";
 import { findApplicationWithoutAddress } from "../../cluster/identity/quarantine.js";
 import type { NodeAddress } from "../../config/mprpcConfig.js";
 import { ConfigError } from "../../lib/configError.js";
-import { checkStoreUser } from "../../lib/storeUser.js";
+import { checkStoreUser } from "../../lib/files/storeUser.js";
 import { formatAddress, wildcardHosts } from "../../lib/address.js";
 import { serverStopSignals } from "../commandLine.js";
 import { ChildNode } from "./childNode.js";

@@ -3,7 +3,7 @@ import { existsSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { setFlagsFromString } from "node:v8";
 import { MprpcConfig, type NodeAddress, formatConfigFile } from "../../config/mprpcConfig.js";
-import { resolveDataLinks } from "../../lib/links.js";
+import { resolveDataLinks } from "../../lib/files/links.js";
 import {
   exitCodes,
   parseInteger,
@@ -14,7 +14,11 @@ import {
   type Values,
 } from "../commandLine.js";
 import { ConfigError } from "../../lib/configError.js";
-import { loadSharedSecret, checkCredential, getCredentialVariable } from "../../lib/secretFile.js";
+import {
+  loadSharedSecret,
+  checkCredential,
+  getCredentialVariable,
+} from "../../lib/files/secretFile.js";
 import { packageVersion } from "../../lib/version.js";
 import { resolvePackageFile } from "../packageFile.js";
 import { Maintenance_Stub } from "../../proto/index.js";

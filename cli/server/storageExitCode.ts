@@ -1,7 +1,7 @@
 import { RemovedError } from "../../cluster/node/removedError.js";
 import { exitCodes } from "../commandLine.js";
 import { UnknownVersionError } from "../../raft/core/index.js";
-import { StorageError, type StorageErrorCode } from "../../lib/storageError.js";
+import { StorageError, type StorageErrorCode } from "../../lib/files/storageError.js";
 import { UnknownCommandError } from "../../cluster/commandHead.js";
 import { StateDivergedError } from "../../cluster/replica/stateChecks.js";
 import { SplitBrainError } from "../../lib/splitBrainError.js";

@@ -17,7 +17,7 @@ import {
   firstBackupFormat,
   finishHeader,
   parseFileFormat,
-} from "../../lib/fileFormat.js";
+} from "../../lib/files/fileFormat.js";
 import { storageIdBytes } from "../../raft/persister/storageIdentity.js";
 
 export const backupHeaderBytes = 64;

@@ -1,7 +1,7 @@
 import { createHash } from "node:crypto";
 import { equalBytes, getU32 } from "../../lib/bytes.js";
-import { readPart, type StorageFile, type StorageFs, withFile } from "../../lib/storageFs.js";
-import { getHeaderChecksum } from "../../lib/fileFormat.js";
+import { readPart, type StorageFile, type StorageFs, withFile } from "../../lib/files/storageFs.js";
+import { getHeaderChecksum } from "../../lib/files/fileFormat.js";
 import {
   BackupError,
   backupHeaderBytes,

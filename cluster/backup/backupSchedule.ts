@@ -1,15 +1,15 @@
 import { join } from "node:path";
 import { formatBytes } from "../../lib/bytes.js";
 import { getErrorMessage } from "../../lib/errors.js";
-import { resolveLinks } from "../../lib/links.js";
+import { resolveLinks } from "../../lib/files/links.js";
 import type { Logger } from "../../lib/logger.js";
 import { snapshotFits } from "../../raft/persister/diskReserve.js";
-import { nodeFs } from "../../lib/nodeFs.js";
+import { nodeFs } from "../../lib/files/nodeFs.js";
 import { retryShortages } from "../../lib/shortage.js";
 import type { Persister } from "../../raft/persister/persister.js";
 import type { Raft } from "../../raft/raft.js";
 import { nodeDefaults, type NodeOptions } from "../options.js";
-import { formatFileTimestamp } from "../../lib/fileTimestamp.js";
+import { formatFileTimestamp } from "../../lib/files/fileTimestamp.js";
 import { clearInterval, dateNow, performance, setInterval } from "../../lib/timers.js";
 import type { DataContext } from "./dataContext.js";
 import type { StateFormat } from "../stateFormat.js";

@@ -1,5 +1,5 @@
 import { createHash } from "node:crypto";
-import { getHeaderChecksum } from "../../lib/fileFormat.js";
+import { getHeaderChecksum } from "../../lib/files/fileFormat.js";
 import {
   blockHeadBytes,
   maxBlockPayloadBytes,

@@ -1,4 +1,4 @@
-import type { StorageFs } from "../../lib/storageFs.js";
+import type { StorageFs } from "../../lib/files/storageFs.js";
 
 /** The process environment of the `mprpc-raft data` commands, injectable for tests. */
 export interface DataContext {

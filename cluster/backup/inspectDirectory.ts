@@ -11,8 +11,8 @@ import {
 import { segmentSequence } from "../../raft/persister/log/segment.js";
 import { parseSnapshotName } from "../../raft/persister/snapshot/snapshotFormat.js";
 import { getErrorCode } from "../../lib/errors.js";
-import { StorageError } from "../../lib/storageError.js";
-import { type StorageFs, withFile } from "../../lib/storageFs.js";
+import { StorageError } from "../../lib/files/storageError.js";
+import { type StorageFs, withFile } from "../../lib/files/storageFs.js";
 import {
   checkMemberFile,
   findClusterId,

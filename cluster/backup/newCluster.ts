@@ -3,8 +3,8 @@
  * it, so the new cluster ID never has to be passed between machines.
  */
 import { noBytes, toHex } from "../../lib/bytes.js";
-import { resolveDataLinks } from "../../lib/links.js";
-import { checkStoreUser } from "../../lib/storeUser.js";
+import { resolveDataLinks } from "../../lib/files/links.js";
+import { checkStoreUser } from "../../lib/files/storeUser.js";
 import {
   decodeClusterId,
   firstVersion,
@@ -14,7 +14,7 @@ import {
   type LogEntry,
   type SnapshotMeta,
 } from "../../raft/core/index.js";
-import type { StorageFs } from "../../lib/storageFs.js";
+import type { StorageFs } from "../../lib/files/storageFs.js";
 import type { SnapshotWriter } from "../../raft/persister/persister.js";
 import { WalPersister, type WalPersisterOptions } from "../../raft/persister/index.js";
 import { createCluster, withIdentities } from "../identity/bootstrap.js";

@@ -1,6 +1,6 @@
 /** Reports the progress of a long operation: a progress bar on a TTY, periodic lines otherwise. */
 import { formatBytes } from "../../lib/bytes.js";
-import type { StorageFs } from "../../lib/storageFs.js";
+import type { StorageFs } from "../../lib/files/storageFs.js";
 import { Interrupted, type DataContext } from "./dataContext.js";
 
 const intervalMsOnTty = 100;

@@ -1,7 +1,7 @@
 /** Streams the state from a snapshot file, holding one chunk in memory at a time. */
 import type { LogEntry, SnapshotMeta } from "../../raft/core/index.js";
-import { corruptionError, StorageError } from "../../lib/storageError.js";
-import type { StorageFs } from "../../lib/storageFs.js";
+import { corruptionError, StorageError } from "../../lib/files/storageError.js";
+import type { StorageFs } from "../../lib/files/storageFs.js";
 import type { Inspection, StartingPoint } from "../../raft/persister/inspection.js";
 import { snapshotHeaderBytes } from "../../raft/persister/snapshot/snapshotFormat.js";
 import { FileSnapshotReader } from "../../raft/persister/snapshot/snapshotReader.js";

@@ -6,7 +6,7 @@
 import { basename, dirname, resolve } from "node:path";
 import { formatBytes } from "../../lib/bytes.js";
 import type { SnapshotMeta } from "../../raft/core/index.js";
-import { dataSync } from "../../lib/storageFs.js";
+import { dataSync } from "../../lib/files/storageFs.js";
 import type { BackupHeader } from "./backupFormat.js";
 import { BackupReader } from "./backupReader.js";
 import { BackupWriter, type BackupFile } from "./backupWriter.js";

@@ -2,9 +2,9 @@
 import path from "node:path";
 import { ConfigError } from "../../lib/configError.js";
 import { getErrorMessage } from "../../lib/errors.js";
-import { nodeFs } from "../../lib/nodeFs.js";
-import { readPart, replaceFile, withFile } from "../../lib/storageFs.js";
-import { checkFileFormat, fileFormat } from "../../lib/fileFormat.js";
+import { nodeFs } from "../../lib/files/nodeFs.js";
+import { readPart, replaceFile, withFile } from "../../lib/files/storageFs.js";
+import { checkFileFormat, fileFormat } from "../../lib/files/fileFormat.js";
 import { exists, isQuarantined } from "./quarantine.js";
 
 /** The content of `joined`. */

@@ -7,9 +7,9 @@ import { toHex } from "../../lib/bytes.js";
 import { crc32 } from "../../lib/crc32.js";
 import { getErrorCode } from "../../lib/errors.js";
 import { parseClusterVersion, type Members } from "../../raft/core/index.js";
-import { corruptionAdvice, corruptionError, StorageError } from "../../lib/storageError.js";
-import { readPart, replaceFile, withFile, type StorageFs } from "../../lib/storageFs.js";
-import { checkFileFormat, fileFormat } from "../../lib/fileFormat.js";
+import { corruptionAdvice, corruptionError, StorageError } from "../../lib/files/storageError.js";
+import { readPart, replaceFile, withFile, type StorageFs } from "../../lib/files/storageFs.js";
+import { checkFileFormat, fileFormat } from "../../lib/files/fileFormat.js";
 import type { RecoveredState } from "../../raft/persister/persister.js";
 import { MemberKey } from "../../raft/handshake/memberKey.js";
 

@@ -9,8 +9,8 @@
 import path from "node:path";
 import { getErrorCode } from "../../lib/errors.js";
 import type { Logger } from "../../lib/logger.js";
-import { nodeFs } from "../../lib/nodeFs.js";
-import type { StorageFs } from "../../lib/storageFs.js";
+import { nodeFs } from "../../lib/files/nodeFs.js";
+import type { StorageFs } from "../../lib/files/storageFs.js";
 import { findNodeIds } from "../nodeDirectories.js";
 import {
   getMemberFilePath,
@@ -19,7 +19,7 @@ import {
   type MemberState,
 } from "./memberFile.js";
 import { MemberKey } from "../../raft/handshake/memberKey.js";
-import { formatFileTimestamp } from "../../lib/fileTimestamp.js";
+import { formatFileTimestamp } from "../../lib/files/fileTimestamp.js";
 
 /** Quarantines a data directory by renaming it, so that a new one can be created. Nothing is deleted. */
 export async function quarantine(directory: string, log: Logger, fs = nodeFs): Promise<void> {

@@ -25,7 +25,7 @@ import { readJoined } from "../identity/joinedFile.js";
 import type { NodeSite } from "./nodeBootstrap.js";
 import { assertNotInUse, exists, readMemberState } from "../identity/quarantine.js";
 import { resolveAddress, resolveHost } from "../../lib/resolver.js";
-import type { StorageFs } from "../../lib/storageFs.js";
+import type { StorageFs } from "../../lib/files/storageFs.js";
 import type { Problem } from "../../proto/problem.js";
 import type { PeerTrust } from "../identity/probes.js";
 import type { StorageConfig } from "./nodeStorage.js";

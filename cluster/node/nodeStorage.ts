@@ -1,10 +1,10 @@
 /** Opens a node's data directory, and establishes who the node is. */
 import path from "node:path";
 import { ConfigError } from "../../lib/configError.js";
-import { type StorageFs, readPart, replaceFile, withFile } from "../../lib/storageFs.js";
+import { type StorageFs, readPart, replaceFile, withFile } from "../../lib/files/storageFs.js";
 import { tick } from "../../lib/tick.js";
-import { nodeFs } from "../../lib/nodeFs.js";
-import { lostDataError, StorageError } from "../../lib/storageError.js";
+import { nodeFs } from "../../lib/files/nodeFs.js";
+import { lostDataError, StorageError } from "../../lib/files/storageError.js";
 import type { RecoveredState } from "../../raft/persister/persister.js";
 import { WalPersister, type WalPersisterOptions } from "../../raft/persister/index.js";
 import { firstMembers, type Members } from "../../raft/core/index.js";

@@ -9,7 +9,7 @@ import { ConfigError } from "../../lib/configError.js";
 import { getErrorCode, getErrorMessage } from "../../lib/errors.js";
 import { silentLogger } from "../../lib/logger.js";
 import { Configuration, getVoterIds } from "../../raft/core/index.js";
-import { nodeFs } from "../../lib/nodeFs.js";
+import { nodeFs } from "../../lib/files/nodeFs.js";
 import { isAdminPortRequired, resolveAdminAddress } from "../admin/nodeAdmin.js";
 import { inspect, membersAfter } from "../backup/inspectDirectory.js";
 import type { Application } from "./application.js";

@@ -1,7 +1,7 @@
 import path from "node:path";
 import { exists, isQuarantined, readMemberState } from "../../cluster/identity/quarantine.js";
 import { findNodeIds } from "../../cluster/nodeDirectories.js";
-import { nodeFs } from "../../lib/nodeFs.js";
+import { nodeFs } from "../../lib/files/nodeFs.js";
 import { retryShortages } from "../../lib/shortage.js";
 
 /**

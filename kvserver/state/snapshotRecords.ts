@@ -3,7 +3,11 @@ import { SnapshotFormatError } from "../../cluster/rawStateMachine.js";
 import { getU32, joinHalves, putU32 } from "../../lib/bytes.js";
 import { replicated } from "../../proto/limits.js";
 import { clusterIdBytes, type ClusterVersion } from "../../raft/core/index.js";
-import { describeUnsupportedFormat, fileFormat, firstBackupFormat } from "../../lib/fileFormat.js";
+import {
+  describeUnsupportedFormat,
+  fileFormat,
+  firstBackupFormat,
+} from "../../lib/files/fileFormat.js";
 import { freshBytes } from "../../lib/freshBytes.js";
 import type { SavedChange, SavedVersion, Version } from "../mvcc/versionedStore.js";
 import type { AccessRecord } from "./users/accessDocument.js";

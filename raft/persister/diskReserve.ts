@@ -9,7 +9,7 @@
  */
 import { getErrorCode } from "../../lib/errors.js";
 import type { DiskSpace } from "./persister.js";
-import type { StorageFs } from "../../lib/storageFs.js";
+import type { StorageFs } from "../../lib/files/storageFs.js";
 
 /** Fraction of the reserve that a new snapshot must leave free, because the log keeps growing. */
 const snapshotShare = 1 / 2;

@@ -4,5 +4,5 @@
  */
 export type { Persister, SnapshotReader } from "./persister.js";
 export type { StorageOptions } from "./options.js";
-export { StorageError } from "../../lib/storageError.js";
+export { StorageError } from "../../lib/files/storageError.js";
 export { WalPersister, type WalPersisterOptions } from "./walPersister.js";

@@ -4,8 +4,8 @@
  */
 import { join } from "node:path";
 import type { SnapshotMeta } from "../core/types.js";
-import { StorageError } from "../../lib/storageError.js";
-import { readPart, type StorageFs, withFile } from "../../lib/storageFs.js";
+import { StorageError } from "../../lib/files/storageError.js";
+import { readPart, type StorageFs, withFile } from "../../lib/files/storageFs.js";
 import { type Identity, readIdentity } from "./storageIdentity.js";
 import { LogReader, type SegmentReading, tornSegment } from "./log/logReader.js";
 import type { ReplayedLog } from "./log/logReplay.js";

@@ -1,14 +1,14 @@
 /** Implements `Persister` with a write-ahead log and snapshot files. See docs/reference/storage.md. */
 import { randomBytes } from "node:crypto";
 import { join } from "node:path";
-import { DirectoryGuard } from "../../lib/directoryGuard.js";
+import { DirectoryGuard } from "../../lib/files/directoryGuard.js";
 import type { Histogram } from "../../lib/histogram.js";
 import type { CommitHint, HardState, LogEntry, SnapshotMeta } from "../core/types.js";
 import { DiskReserve } from "./diskReserve.js";
 import { closedError, FailureLatch } from "./failureLatch.js";
-import { nodeFs } from "../../lib/nodeFs.js";
-import { StorageError } from "../../lib/storageError.js";
-import { type StorageFs, temporarySuffix } from "../../lib/storageFs.js";
+import { nodeFs } from "../../lib/files/nodeFs.js";
+import { StorageError } from "../../lib/files/storageError.js";
+import { type StorageFs, temporarySuffix } from "../../lib/files/storageFs.js";
 import { clearInterval, performance, setImmediate, setInterval } from "../../lib/timers.js";
 import {
   type Identity,

@@ -4,7 +4,7 @@ import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { Clerk, type ClerkError } from "../../clerk/index.js";
 import { RaftServerRpcUtil } from "../../clerk/raftServerRpcUtil.js";
 import { MiB } from "../../lib/bytes.js";
-import { nodeFs } from "../../lib/nodeFs.js";
+import { nodeFs } from "../../lib/files/nodeFs.js";
 import { KeyValueMethods } from "../../proto/index.js";
 import { OperationKind, Outcome } from "../../proto/keyValue.js";
 import { writeBatchMethod, writeMethod } from "../../proto/keyValueCodecs.js";

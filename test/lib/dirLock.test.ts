@@ -3,7 +3,7 @@ import { once } from "node:events";
 import { chmod, mkdir, readdir, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { beforeEach, expect, onTestFinished, test } from "vitest";
-import { lockDirectory } from "../../lib/dirLock.js";
+import { lockDirectory } from "../../lib/files/dirLock.js";
 import { WalPersister } from "../../raft/persister/walPersister.js";
 import { tempDir } from "../support/tempDir.js";
 import { hasTool } from "../support/tools.js";
@@ -18,7 +18,7 @@ const locks = async () => (await readdir(path)).filter((name) => name.startsWith
 /** Starts a process that holds the lock. @param prefix a command that runs it. */
 async function startHolder(system = "linux", prefix: string[] = []) {
   const script = `
-    const { lockDirectory } = await import("./dist/lib/dirLock.js");
+    const { lockDirectory } = await import("./dist/lib/files/dirLock.js");
     await lockDirectory(...process.argv.slice(1));
     console.log("locked");
     process.stdin.resume();`;

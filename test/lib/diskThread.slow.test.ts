@@ -2,7 +2,7 @@ import { join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { build } from "esbuild";
 import { expect, onTestFinished, test, vi } from "vitest";
-import { DiskThread } from "../../lib/diskThread.js";
+import { DiskThread } from "../../lib/files/diskThread.js";
 import { eventually } from "../support/eventually.js";
 import { execute } from "../support/subprocess.js";
 import { tempDir } from "../support/tempDir.js";

@@ -6,9 +6,9 @@ import { readdirSync, readFileSync } from "node:fs";
 import { open } from "node:fs/promises";
 import { join } from "node:path";
 import { isMainThread, Worker } from "node:worker_threads";
-import { DiskThread } from "../../lib/diskThread.js";
-import { withBlockingCalls } from "../../lib/fileCalls.js";
-import { nodeFs } from "../../lib/nodeFs.js";
+import { DiskThread } from "../../lib/files/diskThread.js";
+import { withBlockingCalls } from "../../lib/files/fileCalls.js";
+import { nodeFs } from "../../lib/files/nodeFs.js";
 
 const [scenario, directory] = process.argv.slice(2);
 const fifo = join(directory, "fifo");

@@ -1,7 +1,7 @@
 import { link, readdir, readFile, readlink, stat, writeFile } from "node:fs/promises";
 import path from "node:path";
 import { beforeEach, describe, expect, test } from "vitest";
-import { nodeFs, writeFully, writeFullySync } from "../../lib/nodeFs.js";
+import { nodeFs, writeFully, writeFullySync } from "../../lib/files/nodeFs.js";
 import { eventually } from "../support/eventually.js";
 import { tempDir } from "../support/tempDir.js";
 

@@ -1,6 +1,6 @@
 /** Tests the full Raft driver on disks that stall, fail or fill up. */
 import { beforeEach, expect, it } from "vitest";
-import { StorageError } from "../../lib/storageError.js";
+import { StorageError } from "../../lib/files/storageError.js";
 import { eventually } from "../support/eventually.js";
 import type { MemoryDisk } from "../support/memoryDisk.js";
 import { Prng } from "../support/prng.js";

@@ -1,7 +1,7 @@
 /** Wraps a `MemoryDisk` to inject a failure or a short write into one call. */
-import { writeFully, writeFullySync } from "../../lib/nodeFs.js";
-import { systemError } from "../../lib/storageError.js";
-import { dataSync, type StorageFile, type StorageFs } from "../../lib/storageFs.js";
+import { writeFully, writeFullySync } from "../../lib/files/nodeFs.js";
+import { systemError } from "../../lib/files/storageError.js";
+import { dataSync, type StorageFile, type StorageFs } from "../../lib/files/storageFs.js";
 import type { MemoryDisk } from "./memoryDisk.js";
 
 export type Fault =

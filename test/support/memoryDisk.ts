@@ -3,8 +3,8 @@
  * a prefix of the unsynced directory changes. Any operation can be made to fail. After a failed sync the data stays
  * readable, but no later sync persists it.
  */
-import { StorageError, systemError } from "../../lib/storageError.js";
-import type { OpenMode, StorageFile, StorageFs } from "../../lib/storageFs.js";
+import { StorageError, systemError } from "../../lib/files/storageError.js";
+import type { OpenMode, StorageFile, StorageFs } from "../../lib/files/storageFs.js";
 
 /** Contents by path. */
 export type Files = ReadonlyMap<string, Uint8Array>;

@@ -70,7 +70,7 @@ export const attachMutants: readonly Mutant[] = [
     name: "takeover: root locks any store",
     breaks: "root leaves files that the application can't open",
     layer: "attach",
-    file: "lib/dirLock.ts",
+    file: "lib/files/dirLock.ts",
     from: "checkStoreUser(absolute);",
     to: "",
   },

@@ -10,8 +10,12 @@ import {
   segmentSequence,
 } from "./segment.js";
 import { type ScanResult, scanSegment } from "./segmentScan.js";
-import { corruptionAdvice, corruptionError, StorageError } from "../../../lib/storageError.js";
-import { type StorageFs, withFile } from "../../../lib/storageFs.js";
+import {
+  corruptionAdvice,
+  corruptionError,
+  StorageError,
+} from "../../../lib/files/storageError.js";
+import { type StorageFs, withFile } from "../../../lib/files/storageFs.js";
 
 export interface LogReaderOptions {
   readonly maxRecordBytes: number;

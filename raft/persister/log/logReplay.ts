@@ -16,7 +16,7 @@ import {
   RecordType,
   startPayloadBytes,
 } from "./record.js";
-import { corruptionError, StorageError } from "../../../lib/storageError.js";
+import { corruptionError, StorageError } from "../../../lib/files/storageError.js";
 
 /** A contiguous log, of which only the newest entries may be in memory. */
 export interface ReplayedLog {

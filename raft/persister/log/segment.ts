@@ -5,8 +5,8 @@
 import { getU32, getU64, MiB, putU32, putU64 } from "../../../lib/bytes.js";
 import { crc32 } from "../../../lib/crc32.js";
 import type { CommitHint } from "../../core/types.js";
-import { corruptionError, StorageError } from "../../../lib/storageError.js";
-import { checkFileFormat, finishHeader, parseFileFormat } from "../../../lib/fileFormat.js";
+import { corruptionError, StorageError } from "../../../lib/files/storageError.js";
+import { checkFileFormat, finishHeader, parseFileFormat } from "../../../lib/files/fileFormat.js";
 import { storageIdBytes } from "../storageIdentity.js";
 
 /** Combined size of the header and the sync mark. Records start at this offset. */

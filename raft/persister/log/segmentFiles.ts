@@ -17,14 +17,14 @@ import {
   segmentMarkAt,
   segmentName,
 } from "./segment.js";
-import { corruptionError, StorageError } from "../../../lib/storageError.js";
+import { corruptionError, StorageError } from "../../../lib/files/storageError.js";
 import {
   dataSync,
   type StorageFile,
   type StorageFs,
   temporarySuffix,
   withFile,
-} from "../../../lib/storageFs.js";
+} from "../../../lib/files/storageFs.js";
 
 /** Zeros are written and synced in chunks of this size, which bounds the delay for concurrent WAL fsyncs. */
 const zeros = new Uint8Array(512 * 1024);

@@ -10,7 +10,7 @@ import type { SaveBatch } from "../persister.js";
 import { entriesHeaderBytes, entryHeaderBytes } from "./record.js";
 import { segmentHeaderBytes } from "./segment.js";
 import type { SegmentFiles } from "./segmentFiles.js";
-import { StorageError } from "../../../lib/storageError.js";
+import { StorageError } from "../../../lib/files/storageError.js";
 import type { SyncPolicy } from "./syncPolicy.js";
 
 export interface WalOptions extends GroupCommitEnvironment, BatchQueueOptions {

@@ -11,8 +11,8 @@ import { clusterIdBytes, firstVersion } from "../../core/clusterVersions.js";
 import { decodeMembers, encodeMembers } from "../../core/members.js";
 import { getU32, getU64, noBytes, putU32, putU64 } from "../../../lib/bytes.js";
 import { crc32 } from "../../../lib/crc32.js";
-import { corruptionError, StorageError } from "../../../lib/storageError.js";
-import { checkFileFormat, finishHeader, parseFileFormat } from "../../../lib/fileFormat.js";
+import { corruptionError, StorageError } from "../../../lib/files/storageError.js";
+import { checkFileFormat, finishHeader, parseFileFormat } from "../../../lib/files/fileFormat.js";
 import { storageIdBytes } from "../storageIdentity.js";
 
 export const snapshotHeaderBytes = 64;

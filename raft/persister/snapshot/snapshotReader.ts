@@ -4,7 +4,7 @@ import { getU32, noBytes } from "../../../lib/bytes.js";
 import { crc32 } from "../../../lib/crc32.js";
 import type { SnapshotReader } from "../persister.js";
 import { readAhead } from "../../../lib/readAhead.js";
-import { getHeaderChecksum } from "../../../lib/fileFormat.js";
+import { getHeaderChecksum } from "../../../lib/files/fileFormat.js";
 import {
   blockCount,
   checkSnapshotHeader,
@@ -15,8 +15,8 @@ import {
   snapshotHeaderBytes,
   snapshotTrailerBytes,
 } from "./snapshotFormat.js";
-import { corruptionError, StorageError } from "../../../lib/storageError.js";
-import { readPart, type StorageFile, type StorageFs } from "../../../lib/storageFs.js";
+import { corruptionError, StorageError } from "../../../lib/files/storageError.js";
+import { readPart, type StorageFile, type StorageFs } from "../../../lib/files/storageFs.js";
 
 /** Bytes verified per event-loop iteration (under 1 ms of work). */
 const verifyBytes = 16 * snapshotBlockBytes;

@@ -10,7 +10,7 @@ import { mprpcScript } from "../../support/processCluster.js";
 import { execute } from "../../support/subprocess.js";
 import { tempDir } from "../../support/tempDir.js";
 import { collectErrors, connectFragile, ManualClock, startCluster } from "./support.js";
-import { Calls } from "../../../clerk/calls.js";
+import { Calls } from "../../../clerk/calls/calls.js";
 import { startNode } from "../../../embed/index.js";
 import { once } from "node:events";
 

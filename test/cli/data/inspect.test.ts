@@ -5,8 +5,8 @@ import path from "node:path";
 import { describe, expect, test } from "vitest";
 import { encodeAccess } from "../../../kvserver/state/log/entries.js";
 import { escapeBytes } from "../../../lib/escape.js";
-import { lockDirectory } from "../../../lib/dirLock.js";
-import { nodeFs } from "../../../lib/nodeFs.js";
+import { lockDirectory } from "../../../lib/files/dirLock.js";
+import { nodeFs } from "../../../lib/files/nodeFs.js";
 import { getErrorCode } from "../../../lib/errors.js";
 import { WalPersister } from "../../../raft/persister/walPersister.js";
 import { MemoryDisk } from "../../support/memoryDisk.js";
@@ -24,7 +24,7 @@ import {
 import { tempDir } from "../../support/tempDir.js";
 import { putU32 } from "../../../lib/bytes.js";
 import { crc32 } from "../../../lib/crc32.js";
-import { fileFormat } from "../../../lib/fileFormat.js";
+import { fileFormat } from "../../../lib/files/fileFormat.js";
 
 const snapshotFile = `${directory}/snapshot-3-3`;
 

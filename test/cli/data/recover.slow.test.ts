@@ -7,7 +7,7 @@ import { OperationKind, Outcome, type KvEntry } from "../../../proto/keyValue.js
 import { watchMethod } from "../../../proto/keyValueCodecs.js";
 import { EntryType } from "../../../raft/core/clusterVersions.js";
 import { encodeMembers, firstMembers } from "../../../raft/core/members.js";
-import { nodeFs } from "../../../lib/nodeFs.js";
+import { nodeFs } from "../../../lib/files/nodeFs.js";
 import { WalPersister } from "../../../raft/persister/walPersister.js";
 import { callServerStream } from "../../../rpc/messageStream.js";
 import type { CommandResult } from "../../support/terminal.js";

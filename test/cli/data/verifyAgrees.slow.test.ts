@@ -1,6 +1,6 @@
 /** Checks that `verify` and node startup agree on every kind of corruption. */
 import { expect, test } from "vitest";
-import { StorageError } from "../../../lib/storageError.js";
+import { StorageError } from "../../../lib/files/storageError.js";
 import { WalPersister } from "../../../raft/persister/walPersister.js";
 import { corruptions } from "../../raft/persister/proof/corruptions.js";
 import { type Files, MemoryDisk } from "../../support/memoryDisk.js";

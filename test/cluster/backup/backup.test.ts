@@ -13,7 +13,7 @@ import { encodeHeader, encodeVersion } from "../../../kvserver/state/snapshotRec
 import { restoreState } from "../../../kvserver/state/stateRestore.js";
 import { crc32 } from "../../../lib/crc32.js";
 import { firstVersion } from "../../../raft/core/clusterVersions.js";
-import { nodeFs } from "../../../lib/nodeFs.js";
+import { nodeFs } from "../../../lib/files/nodeFs.js";
 import { WalPersister } from "../../../raft/persister/walPersister.js";
 import { MemoryDisk } from "../../support/memoryDisk.js";
 import { directory, flip, readSnapshot } from "../../raft/persister/support.js";

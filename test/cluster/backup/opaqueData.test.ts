@@ -8,7 +8,7 @@ import { encodeCheck, headBytes, withHead } from "../../../cluster/commandHead.j
 import { decodeClusterId, EntryType, versionEntry } from "../../../raft/core/clusterVersions.js";
 import { encodeMembers, firstMembers } from "../../../raft/core/members.js";
 import type { LogEntry } from "../../../raft/core/types.js";
-import { nodeFs } from "../../../lib/nodeFs.js";
+import { nodeFs } from "../../../lib/files/nodeFs.js";
 import { WalPersister } from "../../../raft/persister/walPersister.js";
 import { createCluster } from "../../../cluster/identity/bootstrap.js";
 import { getMemberFilePath, writeMemberFile } from "../../../cluster/identity/memberFile.js";

@@ -9,7 +9,7 @@ import { Caller } from "../../kvserver/api/etcd/caller.js";
 import { KeyValueMethods } from "../../../proto/index.js";
 import { OperationKind, Outcome, type KvEntry } from "../../../proto/keyValue.js";
 import { keepAliveMethod, watchMethod } from "../../../proto/keyValueCodecs.js";
-import { nodeFs } from "../../../lib/nodeFs.js";
+import { nodeFs } from "../../../lib/files/nodeFs.js";
 import { callServerStream } from "../../../rpc/messageStream.js";
 import { bytes, run } from "./support.js";
 import { runInTerminal } from "../../support/terminal.js";

@@ -1,5 +1,5 @@
 import { dataCommand } from "../../../cli/data.js";
-import type { StorageFs } from "../../../lib/storageFs.js";
+import type { StorageFs } from "../../../lib/files/storageFs.js";
 import type { Op } from "../../../kvserver/state/cpp/boostOp.js";
 import { KvStateMachine } from "../../../kvserver/state/kvStateMachine.js";
 import { snapshotState } from "../../../kvserver/state/stateSnapshot.js";

@@ -4,7 +4,7 @@ import { expect, test } from "vitest";
 import { Outcome, type KvReply, type ReadRequest } from "../../../proto/keyValue.js";
 import { watchMethod, type Init } from "../../../proto/keyValueCodecs.js";
 import { callServerStream } from "../../../rpc/messageStream.js";
-import { nodeFs } from "../../../lib/nodeFs.js";
+import { nodeFs } from "../../../lib/files/nodeFs.js";
 import { eventually } from "../../support/eventually.js";
 import { run } from "../../cluster/backup/support.js";
 import { bytes, text, type InProcessCluster } from "../../support/inProcessCluster.js";

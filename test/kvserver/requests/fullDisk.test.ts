@@ -1,6 +1,6 @@
 import { afterEach, beforeEach, expect, it } from "vitest";
 import { silentLogger, type Logger } from "../../../lib/logger.js";
-import { nodeFs } from "../../../lib/nodeFs.js";
+import { nodeFs } from "../../../lib/files/nodeFs.js";
 import { WalPersister } from "../../../raft/persister/walPersister.js";
 import { RpcStatus } from "../../../rpc/status.js";
 import { eventually } from "../../support/eventually.js";

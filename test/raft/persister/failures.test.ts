@@ -1,6 +1,6 @@
 /** A failed write or fsync is fatal, because it leaves the on-disk state unknown. */
 import { beforeEach, describe, expect, test, vi } from "vitest";
-import { StorageError } from "../../../lib/storageError.js";
+import { StorageError } from "../../../lib/files/storageError.js";
 import type { WalPersister } from "../../../raft/persister/walPersister.js";
 import { MemoryDisk, type DiskOpName } from "../../support/memoryDisk.js";
 import { big, entries, entry, open, save, segmentPath, writeSnapshot } from "./support.js";

@@ -3,7 +3,7 @@ import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { codedError } from "../../../lib/errors.js";
-import { nodeFs } from "../../../lib/nodeFs.js";
+import { nodeFs } from "../../../lib/files/nodeFs.js";
 import { WalPersister } from "../../../raft/persister/index.js";
 import { segmentName } from "../../../raft/persister/log/segment.js";
 import { eventually } from "../../support/eventually.js";

@@ -3,7 +3,7 @@ import { describe, expect, test, vi } from "vitest";
 import type { LogEntry } from "../../../raft/core/types.js";
 import { putU32 } from "../../../lib/bytes.js";
 import { crc32 } from "../../../lib/crc32.js";
-import { fileFormat } from "../../../lib/fileFormat.js";
+import { fileFormat } from "../../../lib/files/fileFormat.js";
 import type { StorageLog } from "../../../raft/persister/log/logRecovery.js";
 import type { WalPersister } from "../../../raft/persister/walPersister.js";
 import {

@@ -6,7 +6,7 @@ import {
   segmentIdentity,
   segmentName,
 } from "../../../raft/persister/log/segment.js";
-import { StorageError } from "../../../lib/storageError.js";
+import { StorageError } from "../../../lib/files/storageError.js";
 import { WalPersister, type WalPersisterOptions } from "../../../raft/persister/walPersister.js";
 import type { MemoryDisk } from "../../support/memoryDisk.js";
 import { rejectionOf } from "../../support/rejection.js";

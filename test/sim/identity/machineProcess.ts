@@ -5,7 +5,7 @@ import { KiB } from "../../../lib/bytes.js";
 import { type RaftEnvironment } from "../../../lib/environment.js";
 import { silentLogger, type Logger } from "../../../lib/logger.js";
 import { firstMembers, type Members } from "../../../raft/core/members.js";
-import type { StorageFs } from "../../../lib/storageFs.js";
+import type { StorageFs } from "../../../lib/files/storageFs.js";
 import type { Raft } from "../../../raft/raft.js";
 import { RaftService } from "../../../raft/raftRpcUtil/raftService.js";
 import type { MemberKey } from "../../../raft/handshake/memberKey.js";

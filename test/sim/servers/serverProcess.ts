@@ -10,7 +10,7 @@ import { KvServer } from "../../../kvserver/kvServer.js";
 import type { KvStateMachine } from "../../../kvserver/state/kvStateMachine.js";
 import { CppPolicy } from "../../../raft/cpp/cppPolicy.js";
 import type { Members } from "../../../raft/core/index.js";
-import type { StorageFs } from "../../../lib/storageFs.js";
+import type { StorageFs } from "../../../lib/files/storageFs.js";
 import type { LogEntry } from "../../../raft/core/index.js";
 import { storageDefaults } from "../../../raft/persister/options.js";
 import { readLog } from "../../raft/persister/support.js";

@@ -26,7 +26,7 @@ import { packageVersion } from "../../../lib/version.js";
 import { OperationKind, Relation, Target } from "../../../proto/keyValue.js";
 import { EntryType } from "../../../raft/core/clusterVersions.js";
 import type { LogEntry } from "../../../raft/core/types.js";
-import { nodeFs } from "../../../lib/nodeFs.js";
+import { nodeFs } from "../../../lib/files/nodeFs.js";
 import { readRecord, RecordType } from "../../../raft/persister/log/record.js";
 import {
   segmentHeaderBytes,

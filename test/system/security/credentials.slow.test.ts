@@ -15,7 +15,7 @@ import { command as server } from "../../../cli/server/serverCommand.js";
 import { MprpcConfig } from "../../../config/mprpcConfig.js";
 import { startNode } from "../../../embed/index.js";
 import { readSettings } from "../../../kvserver/settings.js";
-import { loadSharedSecret } from "../../../lib/secretFile.js";
+import { loadSharedSecret } from "../../../lib/files/secretFile.js";
 import { callUnary } from "../../../rpc/stub.js";
 import { checkSecret } from "../../../rpc/tls/sharedSecret.js";
 import { eventually } from "../../support/eventually.js";

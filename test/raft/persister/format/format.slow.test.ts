@@ -5,7 +5,7 @@ import { readFileSync } from "node:fs";
 import { cp, readdir, readFile, rm, writeFile } from "node:fs/promises";
 import path from "node:path";
 import { beforeEach, describe, expect, it } from "vitest";
-import { StorageError } from "../../../../lib/storageError.js";
+import { StorageError } from "../../../../lib/files/storageError.js";
 import { WalPersister } from "../../../../raft/persister/walPersister.js";
 import { Prng } from "../../../support/prng.js";
 import { getSampleSize } from "../../../support/thorough.js";

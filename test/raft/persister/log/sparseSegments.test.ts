@@ -1,7 +1,7 @@
 import { readdir, stat } from "node:fs/promises";
 import { join } from "node:path";
 import { beforeEach, expect, test } from "vitest";
-import { nodeFs } from "../../../../lib/nodeFs.js";
+import { nodeFs } from "../../../../lib/files/nodeFs.js";
 import { WalPersister } from "../../../../raft/persister/walPersister.js";
 import { entry, readLog, save } from "../support.js";
 import { tempDir } from "../../../support/tempDir.js";

@@ -5,7 +5,7 @@
  */
 import assert from "node:assert/strict";
 import { expect, test } from "vitest";
-import { StorageError } from "../../../../lib/storageError.js";
+import { StorageError } from "../../../../lib/files/storageError.js";
 import { WalPersister } from "../../../../raft/persister/walPersister.js";
 import {
   describeLog,

@@ -5,7 +5,7 @@
  */
 import assert from "node:assert/strict";
 import { describe, expect, test } from "vitest";
-import { StorageError } from "../../../../lib/storageError.js";
+import { StorageError } from "../../../../lib/files/storageError.js";
 import { Prng } from "../../../support/prng.js";
 import { MemoryDisk } from "../../../support/memoryDisk.js";
 import { directory } from "../support.js";

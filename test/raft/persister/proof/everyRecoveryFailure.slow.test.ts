@@ -6,7 +6,7 @@
 import assert from "node:assert/strict";
 import { beforeAll, expect, test } from "vitest";
 import type { HardState } from "../../../../raft/core/types.js";
-import { StorageError } from "../../../../lib/storageError.js";
+import { StorageError } from "../../../../lib/files/storageError.js";
 import { WalPersister } from "../../../../raft/persister/walPersister.js";
 import { Prng } from "../../../support/prng.js";
 import type { MemoryDisk } from "../../../support/memoryDisk.js";

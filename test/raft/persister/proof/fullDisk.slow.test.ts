@@ -5,8 +5,8 @@
 import assert from "node:assert/strict";
 import { join } from "node:path";
 import { beforeEach, expect, test } from "vitest";
-import { nodeFs } from "../../../../lib/nodeFs.js";
-import { StorageError } from "../../../../lib/storageError.js";
+import { nodeFs } from "../../../../lib/files/nodeFs.js";
+import { StorageError } from "../../../../lib/files/storageError.js";
 import { Tmpfs } from "../../../support/tmpfs.js";
 import { openAndCheck } from "./checkState.js";
 import { StorageWorkload, runWorkload } from "./workload.js";

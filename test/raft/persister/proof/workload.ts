@@ -1,6 +1,6 @@
 /** A miniature node storage workload that tracks the durability guarantees at each step. */
 import type { LogEntry, HardState, SnapshotMeta } from "../../../../raft/core/types.js";
-import type { StorageFs } from "../../../../lib/storageFs.js";
+import type { StorageFs } from "../../../../lib/files/storageFs.js";
 import { WalPersister } from "../../../../raft/persister/walPersister.js";
 import type { Prng } from "../../../support/prng.js";
 import { type LogState, nothing, getIntermediateStates } from "../logModel.js";

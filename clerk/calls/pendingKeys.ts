@@ -1,8 +1,8 @@
-import { toLatin1 } from "../lib/bytes.js";
-import { LinkedList } from "../lib/linkedList.js";
-import type { Range, Txn } from "../proto/keyValue.js";
-import type { Init } from "../proto/keyValueCodecs.js";
-import { none } from "../proto/keyValueParts.js";
+import { toLatin1 } from "../../lib/bytes.js";
+import { LinkedList } from "../../lib/linkedList.js";
+import type { Range, Txn } from "../../proto/keyValue.js";
+import type { Init } from "../../proto/keyValueCodecs.js";
+import { none } from "../../proto/keyValueParts.js";
 import type { Call } from "./call.js";
 
 /** A write that has not settled, or a function that resumes a read. */

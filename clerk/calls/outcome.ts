@@ -1,10 +1,10 @@
-import { Outcome, type WriteRejection } from "../proto/keyValue.js";
-import { RpcStatus, type RpcError } from "../rpc/status.js";
-import { ClerkError, type ClerkErrorCode } from "./clerkError.js";
-import type { AttemptFailure, NodeReply } from "./serverNode.js";
-import { quoteKey } from "../lib/escape.js";
+import { Outcome, type WriteRejection } from "../../proto/keyValue.js";
+import { RpcStatus, type RpcError } from "../../rpc/status.js";
+import { ClerkError, type ClerkErrorCode } from "../clerkError.js";
+import type { AttemptFailure, NodeReply } from "../serverNode.js";
+import { quoteKey } from "../../lib/escape.js";
 import { Failure, type Call } from "./call.js";
-import type { ClusterView } from "./clusterView.js";
+import type { ClusterView } from "../clusterView.js";
 
 /** What an error reports about its call. */
 type CallHistory = Pick<Call, "request" | "isAmbiguous" | "failures">;

@@ -1,6 +1,6 @@
 import { lstatSync, readdirSync } from "node:fs";
 import { join, resolve } from "node:path";
-import { getErrorCode } from "./errors.js";
+import { getErrorCode } from "../errors.js";
 import { StorageError, systemError } from "./storageError.js";
 
 /**

@@ -1,5 +1,5 @@
-import { getU32, putU32 } from "./bytes.js";
-import { crc32 } from "./crc32.js";
+import { getU32, putU32 } from "../bytes.js";
+import { crc32 } from "../crc32.js";
 import { StorageError } from "./storageError.js";
 
 /** The format number of every file and of the state in a snapshot. Lower numbers were never released. */

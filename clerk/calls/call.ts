@@ -1,6 +1,6 @@
-import type { OptionNames } from "../lib/optionNames.js";
-import { none } from "../proto/keyValueParts.js";
-import type { ClerkErrorCode } from "./clerkError.js";
+import type { OptionNames } from "../../lib/optionNames.js";
+import { none } from "../../proto/keyValueParts.js";
+import type { ClerkErrorCode } from "../clerkError.js";
 import {
   mayHaveExecuted,
   type Attempt,
@@ -8,7 +8,7 @@ import {
   type AttemptFailure,
   type NodeCalls,
   type NodeReply,
-} from "./serverNode.js";
+} from "../serverNode.js";
 
 /** The deadline and cancellation of one Clerk call. */
 export interface CallOptions {

@@ -1,5 +1,5 @@
 import { open } from "node:fs/promises";
-import { platform } from "./platform.js";
+import { platform } from "../platform.js";
 
 const maxSharedSecretFileBytes = 4096;
 

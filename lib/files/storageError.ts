@@ -1,4 +1,4 @@
-import { getErrorCode } from "./errors.js";
+import { getErrorCode } from "../errors.js";
 
 /** Storage error codes and their message prefixes. The codes are stable. */
 export const storageErrorCodes = {

@@ -4,9 +4,9 @@
  */
 import * as fs from "node:fs";
 import type { Worker } from "node:worker_threads";
-import { MiB } from "./bytes.js";
-import { startThread } from "./startThread.js";
-import { clearTimeout, setTimeout } from "./timers.js";
+import { MiB } from "../bytes.js";
+import { startThread } from "../startThread.js";
+import { clearTimeout, setTimeout } from "../timers.js";
 
 /** Beyond this many threads, files and calls share them. A node normally uses two to five. */
 const maxThreads = 16;

@@ -6,7 +6,7 @@
  * (see shortage.ts) before it has changed anything, it waits and retries.
  */
 import { dirname } from "node:path";
-import type { Recheck } from "./shortage.js";
+import type { Recheck } from "../shortage.js";
 
 export interface StorageFile {
   readonly path: string;

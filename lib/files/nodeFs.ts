@@ -3,11 +3,11 @@ import * as fs from "node:fs";
 import { dirname, resolve } from "node:path";
 import { lockDirectory } from "./dirLock.js";
 import { checkStoreUser } from "./storeUser.js";
-import { getErrorCode } from "./errors.js";
+import { getErrorCode } from "../errors.js";
 import { callOnPath, Descriptor } from "./fileCalls.js";
-import { platform } from "./platform.js";
+import { platform } from "../platform.js";
 import { StorageError, systemError } from "./storageError.js";
-import { retryShortages, type Recheck } from "./shortage.js";
+import { retryShortages, type Recheck } from "../shortage.js";
 import type { FileStatus, StorageFile, StorageFs } from "./storageFs.js";
 
 const flags = { read: "r", update: "r+", create: "w+" } as const;

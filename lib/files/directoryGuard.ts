@@ -8,7 +8,7 @@
  * copy can't contain.
  */
 import { basename, join } from "node:path";
-import { findShortage, retryShortages, type Recheck } from "./shortage.js";
+import { findShortage, retryShortages, type Recheck } from "../shortage.js";
 import { lostDataError, type StorageError } from "./storageError.js";
 import {
   readPart,
@@ -18,7 +18,7 @@ import {
   type StorageFile,
   type StorageFs,
 } from "./storageFs.js";
-import { clearTimeout, performance, setTimeout } from "./timers.js";
+import { clearTimeout, performance, setTimeout } from "../timers.js";
 
 /** The interval of the complete check. */
 const checkIntervalMs = 1_000;

@@ -24,12 +24,12 @@ import {
 } from "node:fs";
 import { connect, createServer, Socket } from "node:net";
 import { join, resolve } from "node:path";
-import { getErrorCode } from "./errors.js";
+import { getErrorCode } from "../errors.js";
 import { StorageError } from "./storageError.js";
 import { checkStoreUser } from "./storeUser.js";
-import { retryShortages } from "./shortage.js";
+import { retryShortages } from "../shortage.js";
 import type { StorageLock } from "./storageFs.js";
-import { sleep } from "./timers.js";
+import { sleep } from "../timers.js";
 
 type Release = () => Promise<void>;
 type Accept = (socket: Socket) => void;

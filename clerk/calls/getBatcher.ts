@@ -1,8 +1,8 @@
-import { captureContext } from "../lib/background.js";
-import { tick } from "../lib/tick.js";
-import { Outcome, type KvReply, type ReadRequest } from "../proto/keyValue.js";
-import { readMethod, type Init } from "../proto/keyValueCodecs.js";
-import { traceCallers } from "../rpc/tracing.js";
+import { captureContext } from "../../lib/background.js";
+import { tick } from "../../lib/tick.js";
+import { Outcome, type KvReply, type ReadRequest } from "../../proto/keyValue.js";
+import { readMethod, type Init } from "../../proto/keyValueCodecs.js";
+import { traceCallers } from "../../rpc/tracing.js";
 import { Call, Failure, type Request } from "./call.js";
 import type { RetryLoop } from "./retry.js";
 

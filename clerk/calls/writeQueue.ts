@@ -1,25 +1,25 @@
-import { captureContext, inBackground } from "../lib/background.js";
-import { KiB } from "../lib/bytes.js";
-import { LinkedList } from "../lib/linkedList.js";
-import { nextTick } from "../lib/timers.js";
+import { captureContext, inBackground } from "../../lib/background.js";
+import { KiB } from "../../lib/bytes.js";
+import { LinkedList } from "../../lib/linkedList.js";
+import { nextTick } from "../../lib/timers.js";
 import {
   Outcome,
   type KvReply,
   type Txn,
   type WriteBatchReply,
   type WriteRequest,
-} from "../proto/keyValue.js";
-import { writeMethod, type Init } from "../proto/keyValueCodecs.js";
-import { none } from "../proto/keyValueParts.js";
-import { replicated } from "../proto/limits.js";
-import { traceCallers } from "../rpc/tracing.js";
+} from "../../proto/keyValue.js";
+import { writeMethod, type Init } from "../../proto/keyValueCodecs.js";
+import { none } from "../../proto/keyValueParts.js";
+import { replicated } from "../../proto/limits.js";
+import { traceCallers } from "../../rpc/tracing.js";
 import { Call, Failure, type Request } from "./call.js";
-import type { ClerkErrorCode } from "./clerkError.js";
-import type { ClusterView } from "./clusterView.js";
-import { v1ClientId } from "./cpp/v1Stub.js";
+import type { ClerkErrorCode } from "../clerkError.js";
+import type { ClusterView } from "../clusterView.js";
+import { v1ClientId } from "../cpp/v1Stub.js";
 import { isKnownOutcome, toFailure } from "./outcome.js";
 import type { AttemptOptions, RetryConfig, RetryLoop } from "./retry.js";
-import type { Attempt, AttemptDone, NodeCalls } from "./serverNode.js";
+import type { Attempt, AttemptDone, NodeCalls } from "../serverNode.js";
 
 const sessionIdBytes = 16;
 /** An idle session is replaced shortly before the server expires it: see `replicated.maxSessionIdleMs`. */

@@ -2,8 +2,8 @@
 import * as fs from "node:fs";
 import { isMainThread } from "node:worker_threads";
 import { callInPool, DiskThread } from "./diskThread.js";
-import { codedError } from "./errors.js";
-import { yieldToEventLoop } from "./timers.js";
+import { codedError } from "../errors.js";
+import { yieldToEventLoop } from "../timers.js";
 
 type FileStats = Pick<fs.Stats, "mode" | "nlink" | "size">;
 
