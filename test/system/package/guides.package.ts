@@ -9,6 +9,7 @@ import { Page } from "./page.js";
 /** The pages and shell blocks that are not run, and why. A block is identified by a part of its text. */
 const exemptPages: Record<string, string> = {
   "CONTRIBUTING.md": "for a clone of the repository",
+  "docs/evidence/performance.md": "for a clone of the repository",
   "test/README.md": "for a clone of the repository",
 };
 const inContainers = "run in containers by test:ecosystem";
@@ -119,7 +120,10 @@ testPage("README.md", async (page, { own }) => {
   await own.run(/`(kill .*?)`/.exec(page.text)![1]!);
   expect(await instances.exitCode).toBe(0);
 
-  const hints = await own.start(page.shell("mprpc-raft server")).prints("kv get x");
+  own.write("nodes.conf", page.code("ini")[0]!);
+  const hints = await own
+    .start(/npx mprpc-raft server [^`]*/.exec(page.text)![0])
+    .prints("kv get x");
   await own.retry(/npx mprpc-raft kv put [^`]*/.exec(page.text)![0]);
   await own.run(/npx .* kv get x.*/.exec(hints)![0]);
   await own.stop();
@@ -150,6 +154,13 @@ testPage("docs/guides/tutorial.md", async (page, { own, nodes }) => {
   first.write("shortener/app.mjs", alone);
   await first.start(shell("node app.mjs")).prints("is listening");
   await replay("localhost");
+  const curl = (args: string) => first.run(`curl -si localhost:8080/${args}`);
+  expect(await curl("raft -d url=https://example.com")).toContain("409 Conflict");
+  expect(await curl(`long -d url=https://example.com/${"x".repeat(3_000)}`)).toContain("400 Bad");
+  expect(await curl(`${"x".repeat(100)} -d url=https://example.com`)).toContain("400 Bad");
+  expect(await curl("script -d url=javascript:1")).toContain("400 Bad");
+  await curl("markup -d 'url=https://example.com/<b>'");
+  expect(await curl("markup")).toContain("Content-Type: text/plain");
   await first.stop();
   await replay("kv get");
 

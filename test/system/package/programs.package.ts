@@ -57,7 +57,7 @@ async function run(code: string): Promise<string> {
 
 /** Returns the statements in the last column of a page's tables. */
 function findTableCode(page: string): string {
-  return page.match(/(?<=\| `)[^`]*\bclerk\b[^`]*(?=` +\|$)/gm)!.join(";\n");
+  return page.match(/(?<=\| `)[^`]*\bclerk[.,][^`]*(?=` +\|$)/gm)!.join(";\n");
 }
 
 it("the table of calls in README.md compiles", async () => {
@@ -89,7 +89,46 @@ it("the first program in docs/guides/embedding.md runs, and the second compiles"
   await compile("cluster.ts");
 });
 
-it.each(["state-machines", "recipes"])(
+it.each([
+  ["only closes its listener", 'process.once("SIGTERM", () => server.close());', /served\n$/],
+  ["has no signal handler", "", /finished\n$/],
+])("lib/store.js in docs/guides/embedding.md ends a server that %s", async (_, handler, ending) => {
+  const store = new Page("docs/guides/embedding.md")
+    .code("js")
+    .find((block) => block.startsWith("// lib/store.js"))!;
+  await writeFile(
+    path.join(dir, "store.js"),
+    store.replace("console.log(job.message)", "handleJob()").replace(`"data"`, `"shutdown"`),
+  );
+  const output = await run(`import { once } from "node:events";
+    import { createServer, get } from "node:http";
+    import { setTimeout } from "node:timers/promises";
+    import { Queue } from "mprpc-raft";
+
+    const server = createServer().listen(0, "127.0.0.1");
+    ${handler}
+    let clerk;
+    for (const edition of [1, 2, 3]) clerk = await (await import("./store.js?" + edition)).getClerk();
+    console.log(process.listenerCount("SIGINT"), "listener");
+
+    // The signal arrives during a job, and during a request that needs the store after that job.
+    get({ host: "127.0.0.1", port: server.address().port, agent: false });
+    const [, response] = await once(server, "request");
+    globalThis.handleJob = async () => {
+      process.kill(process.pid, "SIGTERM");
+      await setTimeout(200);
+      console.log("finished");
+    };
+    await new Queue(clerk, "emails").enqueue("");
+    while (server.listening) await setTimeout(10);
+    await setTimeout(1_000);
+    await clerk.put("late", "");
+    response.end(() => console.log("served"));`);
+  expect(output).toMatch(/^1 listener\nfinished\n/);
+  expect(output).toMatch(ending);
+});
+
+it.each(["state-machines", "recipes", "patterns"])(
   "the code in docs/guides/%s.md prints the documented output",
   async (name) => {
     const page = readPage(`docs/guides/${name}.md`);
