@@ -65,6 +65,16 @@ export interface EmbedOptions<Settings = Record<string, string | number | boolea
   readonly signal?: AbortSignal | undefined;
 }
 
+/** The fixed defaults that differ from a server's: see `EmbedOptions.settings`. */
+export const embeddedDefaults = {
+  // The server's default, the node's port + 1000, may well be the application's own port.
+  adminPort: "0",
+  // Leaves most file descriptors to the application.
+  maxConnections: "1024",
+  // Heartbeats account for most of the CPU time of an idle node.
+  heartbeatMs: "100",
+};
+
 /** Validated options that can be sent to the worker thread. */
 export interface WorkerOptions {
   readonly dataDir: string;

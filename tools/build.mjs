@@ -122,7 +122,7 @@ const programs = ["cli/main", "clerk/main", "kvserver/main"];
  * Bundles into CommonJS chunks, so that a program loads only the code that it uses: V8 scans all the text of a file,
  * and a file per module is slower still.
  */
-async function buildChunks(options) {
+async function buildChunks(options, chunkFileNames = "[name].js") {
   const bundle = await rollup({
     ...options,
     onLog(level, log, report) {
@@ -133,13 +133,30 @@ async function buildChunks(options) {
   const { output } = await bundle.generate({
     format: "cjs",
     generatedCode: { preset: "es2015", symbols: false },
-    chunkFileNames: "[name].js",
+    chunkFileNames,
     hoistTransitiveImports: false,
     externalLiveBindings: false,
     // Jest and `node:vm` don't support `import()` in CommonJS.
     dynamicImportInCjs: false,
   });
   return output;
+}
+
+/**
+ * Stack traces show a chunk's name, and Rollup would name it after its last module. This names it after the deepest folder or
+ * module that has most of its code, as in `raft-core.js`.
+ */
+function nameChunk({ name, moduleIds }) {
+  const sizes = new Map();
+  for (const file of moduleIds) {
+    const parts = path.relative("dist", file).replace(/\.js$/, "").split(path.sep);
+    for (let depth = 0; depth <= parts.length; depth++) {
+      const prefix = parts.slice(0, depth).join("-");
+      sizes.set(prefix, (sizes.get(prefix) ?? 0) + fs.statSync(file).size);
+    }
+  }
+  const deepest = [...sizes.keys()].findLast((prefix) => sizes.get(prefix) > sizes.get("") / 2);
+  return `${deepest || name}.js`;
 }
 
 /** Deletes everything in dist/cjs but the declarations that the entry points refer to. */
@@ -160,20 +177,23 @@ function pruneDeclarations(entryPoints) {
  */
 async function buildEntryPoints() {
   const { exports } = JSON.parse(fs.readFileSync("package.json", "utf8"));
-  const entryPoints = Object.values(exports).map((file) =>
-    file.slice("./dist/cjs/".length, -".js".length),
-  );
+  const entryPoints = Object.values(exports)
+    .filter((file) => file.endsWith(".js"))
+    .map((file) => file.slice("./dist/cjs/".length, -".js".length));
   copyGenerated("dist/cjs");
   pruneDeclarations(entryPoints);
 
   // On `import`, Node.js scans an entry point's whole text for exports, so keep this code out of the main one.
   const separate = ["embed/startNode", "embed/startReplica"];
   const names = [...entryPoints, ...programs, ...separate];
-  const chunks = await buildChunks({
-    input: Object.fromEntries(names.map((name) => [name, `./dist/${name}.js`])),
-    external: (id) => id.endsWith(".cjs") || !(id.startsWith(".") || path.isAbsolute(id)),
-    treeshake: { moduleSideEffects: ["reflect-metadata"] },
-  });
+  const chunks = await buildChunks(
+    {
+      input: Object.fromEntries(names.map((name) => [name, `./dist/${name}.js`])),
+      external: (id) => id.endsWith(".cjs") || !(id.startsWith(".") || path.isAbsolute(id)),
+      treeshake: { moduleSideEffects: ["reflect-metadata"] },
+    },
+    nameChunk,
+  );
   for (const { fileName, code } of chunks) writeFile(`dist/cjs/${fileName}`, code);
   for (const file of [commonJsSource, workerScript]) fs.cpSync(file, `dist/cjs/${file}`);
   writeFile("dist/cjs/package.json", '{ "type": "commonjs" }');
@@ -188,7 +208,8 @@ async function buildEntryPoints() {
 }
 
 function readLicense(name) {
-  return `${name}\n\n${fs.readFileSync(`node_modules/${name}/LICENSE`, "utf8")}`;
+  const { version } = JSON.parse(fs.readFileSync(`node_modules/${name}/package.json`, "utf8"));
+  return `${name} ${version}\n\n${fs.readFileSync(`node_modules/${name}/LICENSE`, "utf8")}`;
 }
 
 function writeFile(file, text) {
@@ -227,6 +248,15 @@ async function buildUi() {
     "export declare const uiAssets: Readonly<Record<string, string>>;",
   );
 }
+
+const schemaSources = `Schemas
+
+For compatibility, this package declares the services, messages and field numbers of these APIs. Both projects publish
+their schemas under the Apache License 2.0 (https://www.apache.org/licenses/LICENSE-2.0).
+
+- etcd 3.7, by the etcd Authors: https://github.com/etcd-io/etcd
+- gRPC health checking and server reflection, by the gRPC Authors: https://github.com/grpc/grpc-proto
+`;
 
 /** Written last, so its mtime marks the last complete build. */
 const licensesFile = "dist/licenses.txt";
@@ -284,7 +314,7 @@ async function buildPackage() {
   // Restore the executable bit after a clean build; npm sets it only on the first `npx mprpc-raft`.
   fs.chmodSync("dist/cli/main.js", 0o755);
   await buildEntryPoints();
-  fs.writeFileSync(licensesFile, bundledPackages.map(readLicense).join("\n\n"));
+  fs.writeFileSync(licensesFile, [...bundledPackages.map(readLicense), schemaSources].join("\n\n"));
 }
 
 /** Builds the simulator, the benchmarks and the other development tools into build/. */

@@ -4,6 +4,7 @@ import path from "node:path";
 import { Application, Comment, Converter, ReflectionKind } from "typedoc";
 import { clerkDefaults } from "../../dist/clerk/options.js";
 import { nodeTables } from "../../dist/cluster/settings.js";
+import { embeddedDefaults } from "../../dist/embed/options.js";
 import { kvNodeTable, kvTable } from "../../dist/kvserver/options.js";
 import { raftTable } from "../../dist/raft/options.js";
 import { storageTable } from "../../dist/raft/persister/options.js";
@@ -12,16 +13,24 @@ import { rpcTable } from "../../dist/rpc/options.js";
 const manifest = JSON.parse(fs.readFileSync("package.json", "utf8"));
 /** Import specifiers by declaration file. */
 const entryPoints = new Map(
-  Object.entries(manifest.exports).map(([name, file]) => [
-    path.resolve(file.replace(/\.js$/, ".d.ts")),
-    path.posix.join(manifest.name, name),
-  ]),
+  Object.entries(manifest.exports)
+    .filter(([, file]) => file.endsWith(".js"))
+    .map(([name, file]) => [
+      path.resolve(file.replace(/\.js$/, ".d.ts")),
+      path.posix.join(manifest.name, name),
+    ]),
 );
 
 const isClerk = (file) => Number(entryPoints.get(file).endsWith("/clerk"));
 
 const tables = { clerkDefaults, raftTable, rpcTable, storageTable };
 const settings = { ...rpcTable, ...nodeTables.raft, ...storageTable, ...kvTable, ...kvNodeTable };
+for (const [name, value] of Object.entries(embeddedDefaults))
+  settings[name] = { ...settings[name], default: Number(value) };
+settings.maxDataBytes = {
+  ...settings.maxDataBytes,
+  defaultText: "a quarter of the memory, up to 1 GiB",
+};
 const isSetting = ({ parent }) => ["StoreSettings", "ReplicaSettings"].includes(parent?.name);
 
 /** Validates the docstrings and writes the reference to `directory` as Markdown. Returns null if they have errors. */
@@ -110,10 +119,9 @@ function describeOption(reflection, option) {
   }
   // Validation reports an option that has neither a docstring nor a help text.
   if (reflection.comment === undefined) return;
-  reflection.defaultValue = JSON.stringify(initial);
+  reflection.defaultValue = option.defaultText ?? JSON.stringify(initial);
   const range = expected === undefined ? "" : `Must be ${expected}. `;
-  const label = isSetting(reflection) ? "Server default" : "Default";
-  const text = `\n\n${range}${label}: ${reflection.defaultValue}.`;
+  const text = `\n\n${range}Default: ${reflection.defaultValue}.`;
   reflection.comment.summary.push({ kind: "text", text });
 }
 

@@ -20,7 +20,7 @@ import type { ServerAddress } from "../../rpc/index.js";
 import { rpcDefaults } from "../../rpc/options.js";
 import { RpcProvider } from "../../rpc/rpcProvider.js";
 import { ReflectionService } from "../../rpc/services/index.js";
-import type { NetworkOptions, WorkerOptions } from "../options.js";
+import { embeddedDefaults, type NetworkOptions, type WorkerOptions } from "../options.js";
 import { checkSameStore, forbidTakeover, ownDirectory } from "../ownerFile.js";
 import type { EmbeddedApplication } from "./embeddedApplication.js";
 import type { Applicant } from "../../cluster/node/applicant.js";
@@ -36,16 +36,6 @@ export interface Reporter {
 }
 
 type StartConfig = Pick<NodeConfig, "onWaiting" | "commitIndex">;
-
-/** See `EmbedOptions.settings`. */
-const defaultSettings = {
-  // The server's default, the node's port + 1000, may well be the application's own port.
-  adminPort: "0",
-  // Leaves most file descriptors to the application.
-  maxConnections: "1024",
-};
-/** Heartbeats account for most of the CPU time of an idle node. */
-const defaultHeartbeat = { heartbeatMs: "100" };
 
 const lockRetryMs = 100;
 
@@ -277,7 +267,8 @@ function readSettings(
       "adminHost has no effect without adminPort: choose a port",
     );
   const hasOwnTiming = Object.hasOwn(settings, "minElectionTimeoutMs");
-  const values = { ...defaultSettings, ...(!hasOwnTiming && defaultHeartbeat), ...settings };
+  const { heartbeatMs, ...others } = embeddedDefaults;
+  const values = { ...others, ...(!hasOwnTiming && { heartbeatMs }), ...settings };
   const options = new Map(
     Object.entries(values).map(([name, value]) => [name, { value, line: 0 }]),
   );

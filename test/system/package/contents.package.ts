@@ -16,7 +16,7 @@ test("the package is small, and has no tests, tools or sources that the docs don
     /^(\w+\.md|LICENSE|package\.json|nodes\.conf|proto\/\w+\.proto|(dist|docs|examples)\/.*)$/;
   const others = installed.files.filter((file) => !expected.test(file));
   expect(others.sort()).toEqual(["cluster/admin/apiTypes.ts", "test/README.md"]);
-  const unwanted = /^(dist\/tools|dist\/test|docs\/(site|evidence))\/|\.map$|\.test\.|node_modules/;
+  const unwanted = /^(dist\/tools|dist\/test|docs\/site)\/|\.map$|\.test\.|node_modules/;
   expect(installed.files.filter((file) => unwanted.test(file))).toEqual([]);
   expect(installed.unpackedBytes).toBeLessThan(10_000_000);
 });
@@ -53,17 +53,26 @@ test("the package has no script that npm would run or warn about at installation
 });
 
 test("the package has the licenses of the code that it bundles", () => {
-  const lines = read("dist/licenses.txt").split("\n");
-  for (const name of ["long", "preact", "prom-client", "protobufjs"]) expect(lines).toContain(name);
+  const licenses = read("dist/licenses.txt");
+  for (const name of ["long", "preact", "prom-client", "protobufjs"])
+    expect(licenses).toMatch(new RegExp(`^${name} \\d+\\.\\d+\\.\\d+$`, "m"));
 });
 
-test("the pages for users link only to files in the package, and to the evidence", () => {
-  const forContributors = ["CONTRIBUTING.md", "test/README.md"];
+test.each([
+  ["Clerk", "clerk"],
+  ["RaftCore", "raft-core"],
+  ["WalPersister", "raft-persister"],
+  ["ClusterNode", "cluster"],
+])("a stack trace shows %s in a file that is named after its layer", (name, prefix) => {
+  const scripts = installed.files.filter((file) => file.endsWith(".js"));
+  expect(scripts.find((file) => read(file).includes(`\nclass ${name} `))).toContain(`/${prefix}`);
+});
+
+test("the pages link only to files in the package", () => {
   const missing = installed.files
-    .filter((file) => file.endsWith(".md") && !forContributors.includes(file))
+    .filter((file) => file.endsWith(".md"))
     .flatMap((page) =>
       [...read(page).matchAll(/\]\(([^)#:\s]+)(?:#[^)]*)?\)/g)]
-        .filter(([, link]) => !link!.includes("evidence/"))
         .filter(([, link]) => !existsSync(path.join(packageDir, path.dirname(page), link!)))
         .map(([, link]) => `${page}: ${link}`),
     );
