@@ -29,7 +29,7 @@ export interface RateLimitInfo {
 
 /**
  * Lets several web servers enforce one limit. Each request is one write, and is counted exactly once. A window starts with a
- * client's first request and ends by the cluster's clock, so the servers' clocks don't matter.
+ * client's first request and ends by the wall clock of the cluster's leader, like any key's TTL.
  *
  * ```ts
  * app.use(rateLimit({ windowMs: 60_000, limit: 100, store: new RateLimitStore(clerk) }));

@@ -36,7 +36,7 @@ export class Backlog {
     unloadedFrom: name,
   }));
   readonly #claimed = new Set<string>();
-  /** Maps each job that this worker skips for now to the end of that wait, earliest first. No lane holds them. */
+  /** Maps each job that this worker skips for now to the start of that wait, earliest first. No lane holds them. */
   readonly #postponed = new Map<string, number>();
 
   /** @param own the positions of this worker's jobs, including those whose claims have expired. */

@@ -60,7 +60,7 @@ export async function configureNetwork(
 /** File descriptors reserved for the WAL, snapshots, peer connections and the admin port. */
 const reservedFileDescriptors = 512;
 
-/** Caps the connection limit to the available file descriptors, because running out of them is fatal for storage. */
+/** Caps the connection limit to the available file descriptors, because storage stalls while it has none. */
 export function capConnections(wanted: number, maxFiles: number): number {
   const kept = Math.min(reservedFileDescriptors, Math.ceil((3 * maxFiles) / 4));
   return Math.max(1, Math.min(wanted, maxFiles - kept));

@@ -1,6 +1,7 @@
 /** Generates docs/reference/settings.md. After changing a setting: `npx vitest run settingsReference --update`. */
 import { expect, test } from "vitest";
 import { environmentName } from "../../config/settings.js";
+import { embeddedDefaults } from "../../embed/options.js";
 import { allSettings } from "../../kvserver/settings.js";
 
 const main = [
@@ -16,15 +17,20 @@ const main = [
   "maxElectionTimeoutMs",
 ];
 
+const embeddedTexts = new Map(
+  Object.entries(embeddedDefaults).map(([key, value]) => [key, `\`${value}\``]),
+).set("maxDataBytes", "a quarter of the memory, up to 1 GiB");
+
 function describeSetting(key: string): string {
   const option = allSettings.get(key)!;
   const initial = option.default === "" ? "empty" : `\`${String(option.default)}\``;
+  const embedded = embeddedTexts.has(key) ? `; on an embedded node, ${embeddedTexts.get(key)}` : "";
   return `### ${key}
 
 ${option.description}
 
 - Value: ${option.expected}
-- Default: ${initial}
+- Default: ${initial}${embedded}
 - Environment variable: \`${environmentName(key)}\`
 `;
 }
