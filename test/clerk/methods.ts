@@ -22,6 +22,7 @@ export const keyMethods: Record<string, Method> = {
   "Namespace.add": ({ clerk, key }, options) => clerk.add(key, 1, options),
   "Namespace.update": ({ clerk, key }, options) => clerk.update(key, (old) => `${old}0`, options),
   "Namespace.delete": ({ clerk, key }, options) => clerk.delete(key, options),
+  "Namespace.deleteWithResult": ({ clerk, key }, options) => clerk.deleteWithResult(key, options),
   "Namespace.deleteRange": ({ clerk, key }, options) => clerk.deleteRange({ prefix: key }, options),
   "Namespace.get": ({ clerk, key }, options) => clerk.get(key, options),
   "Namespace.has": ({ clerk, key }, options) => clerk.has(key, options),
@@ -87,6 +88,7 @@ export const localMethods: Record<string, readonly string[]> = {
   Namespace: [
     "clock",
     "closed",
+    "cork",
     "reserved",
     "namespace",
     "json",
@@ -97,6 +99,7 @@ export const localMethods: Record<string, readonly string[]> = {
   ItemStream: ["return"],
   Transaction: [
     "in",
+    "unlessOverdue",
     "then",
     "writesOtherwise",
     "check",

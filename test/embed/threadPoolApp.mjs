@@ -31,6 +31,8 @@ const commands = {
     }
   },
   get: async () => Number(await node.clerk.get("key")),
+  /** Unlike `get`, a list does not wait for this Clerk's pending writes of the key. */
+  list: async () => Number((await node.clerk.list({ prefix: "key" }).toArray())[0].value),
   remove: (id) => node.clerk.members.remove(id),
   countMembers: async () => (await node.clerk.members.list()).members.length,
 };

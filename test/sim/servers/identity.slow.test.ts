@@ -64,6 +64,8 @@ const mixes: readonly Mix[] = [
     name: "a copy of a one-node config file that starts on an empty disk",
     nodes: 1,
     faults: ["copied directory", "copied directory", "lose disk"],
+    maxIntervalMs: 2_000,
+    tuning: { runMs: 20_000 },
     expected: ["lose the only disk", "stopped by late proof"],
   },
   {

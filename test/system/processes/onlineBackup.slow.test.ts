@@ -80,8 +80,8 @@ test("an interrupted backup restarts on another node, or leaves no file behind",
   const names = await readdir(cluster.dir);
   expect(names.filter((name) => name.startsWith("store.backup"))).toEqual(["store.backup"]);
 
-  // The remaining node has no quorum.
-  const rejected = await runInTerminal(backup, [other, "-f", cluster.nodesFile]);
+  // The remaining node has no quorum, which it notices only after an election timeout.
+  const rejected = await runInTerminal(backup, [other, "-f", cluster.nodesFile, ...patient]);
   expect(rejected).toMatchObject({ code: 1, err: expect.stringContaining("no leader") as string });
   const stale = await runInTerminal(backup, [other, "-f", cluster.nodesFile, "--stale"]);
   expect(stale).toMatchObject({ code: 0, out: expect.stringContaining("1000 keys") as string });
