@@ -13,7 +13,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        stage: [mutants, simulation, ecosystem]
+        stage: [sweeps, mutants, simulation, ecosystem]
     uses: ./.github/workflows/stage.yml
     with:
       stage: ${{ matrix.stage }}

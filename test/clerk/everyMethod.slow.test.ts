@@ -21,6 +21,7 @@ import { OperationKind } from "../../proto/keyValue.js";
 import { MprpcChannel } from "../../rpc/index.js";
 import { eventually } from "../support/eventually.js";
 import { InProcessCluster, steadyLeader } from "../support/inProcessCluster.js";
+import { sampleCases } from "../support/thorough.js";
 import { Tunnel } from "../support/tunnel.js";
 import {
   infallibleMethods,
@@ -110,7 +111,7 @@ it("the tables have every method", () => {
   );
 });
 
-describe.each(Object.entries(methods))("%s", (name, method) => {
+describe.each(sampleCases(Object.entries(methods)))("%s", (name, method) => {
   it("works through a follower, and leaves no timer or socket in the caller's context", async () => {
     const scene = await prepare(name);
     const context = new AsyncLocalStorage<boolean>();

@@ -20,7 +20,7 @@ function isHandled({ call, errors }: Fault, code: string): boolean {
 }
 
 /** Steps that restart the node for most faults fail only every nth call, unless the run is thorough. */
-const strides = { start: 19, write: 7, idle: 1, attach: 2, takeover: 23, close: 3 };
+const strides = { start: 47, write: 17, idle: 1, attach: 2, takeover: 53, close: 3 };
 
 describe.each(["EMFILE", "EIO"])("if a system call fails with %s", (code) => {
   test.each(Object.entries(strides))(

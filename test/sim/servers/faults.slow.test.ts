@@ -1,4 +1,5 @@
 import { describe, expect, test } from "vitest";
+import { sampleCases } from "../../support/thorough.js";
 import { faultKinds } from "./serverTuning.js";
 import { sameMembers } from "../memberChanges.js";
 import { SimCluster } from "../simCluster.js";
@@ -7,7 +8,7 @@ import { Servers } from "./servers.js";
 /* Tests each fault kind in isolation: it must occur several times, and the cluster must recover. */
 
 describe("a cluster of full servers survives", () => {
-  test.each(faultKinds)("%s", async (kind) => {
+  test.each(sampleCases(faultKinds))("%s", async (kind) => {
     let count = 0;
     for (let seed = 1; count <= 3; seed++) {
       expect(seed).toBeLessThan(5);

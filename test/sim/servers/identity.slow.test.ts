@@ -1,5 +1,5 @@
 import { describe, expect, test } from "vitest";
-import { getSampleSize } from "../../support/thorough.js";
+import { getSampleSize, sampleCases } from "../../support/thorough.js";
 import { Machines } from "../identity/machines.js";
 import { SimCluster } from "../simCluster.js";
 import { reliableNetwork } from "../network.js";
@@ -130,7 +130,7 @@ function run({ nodes, faults: kinds, maxIntervalMs = 500, tuning }: Mix, seed: n
 }
 
 describe("nodes that exchange Raft messages share one history, and the cluster recovers", () => {
-  test.each(mixes.map((mix) => [mix.name, mix] as const))("%s", async (_, mix) => {
+  test.each(sampleCases(mixes).map((mix) => [mix.name, mix] as const))("%s", async (_, mix) => {
     const minSeeds = getSampleSize(mix.seeds ?? 2);
     let missing = mix.expected;
     for (let seed = 1; seed <= (missing.length > 0 ? maxSeeds : minSeeds); seed++) {

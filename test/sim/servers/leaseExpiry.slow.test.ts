@@ -15,6 +15,7 @@ import { bytes } from "../../kvserver/commands.js";
 import { encode } from "../../support/encoding.js";
 import { drainCursor } from "../../support/modelStore.js";
 import type { Prng } from "../../support/prng.js";
+import { getSampleSize } from "../../support/thorough.js";
 import { settled } from "../../support/virtualClock.js";
 import { createServers } from "../labs/kv/helpers.js";
 import { reliableNetwork } from "../network.js";
@@ -520,7 +521,7 @@ const faults: Readonly<Record<string, (random: Prng) => Promise<void> | void>> =
 const isAlive = (node: SimServer) => has(node, "a");
 
 test.each(Object.keys(faults))("a lease that is kept alive survives %s", async (name) => {
-  for (let seed = 1; seed <= 10; seed++) {
+  for (let seed = 1; seed <= getSampleSize(10); seed++) {
     await start(3, seed);
     await write(...grant("L", ttlMs, "a"), putFor("b", 1_000_000));
     const random = cluster.operatorPrng;

@@ -8,6 +8,7 @@ import { afterAll, beforeAll, beforeEach, describe, expect, test } from "vitest"
 import type { Clerk } from "../../../clerk/index.js";
 import { exitCodes } from "../../../cli/commandLine.js";
 import { callPauseMs, eventually } from "../../support/eventually.js";
+import { sampleCases } from "../../support/thorough.js";
 import { mountSmallDisks, type Tmpfs } from "../../support/tmpfs.js";
 import { ProcessCluster, type NodeProcess } from "../../support/processCluster.js";
 import { FailingDisk, type DiskCall } from "./failingDisk.js";
@@ -103,7 +104,7 @@ describe("a failing disk", () => {
       if (cluster.processes.get(id)?.child.exitCode !== null) cluster.start(id);
   });
 
-  test.each(cases)("$call with $errno on $file of a $who", async (one) => {
+  test.each(sampleCases(cases))("$call with $errno on $file of a $who", async (one) => {
     const appender = startAppender();
     const id = await cluster[one.who]();
     const node = cluster.processes.get(id)!;

@@ -17,6 +17,7 @@ import { flag, frame, noContent, preface, type } from "../../rpc/http2/support.j
 import { eventually } from "../../support/eventually.js";
 import { InProcessCluster } from "../../support/inProcessCluster.js";
 import { collectGarbage } from "../../support/memory.js";
+import { sampleCases } from "../../support/thorough.js";
 
 interface Listener {
   /** Added to the node's port. */
@@ -189,7 +190,7 @@ describe.each(Object.entries(listeners))("%s", (_name, listener) => {
     socket.resetAndDestroy();
   });
 
-  test.each(Object.entries(abuses))("recovers from %s", async (_abuse, abuse) => {
+  test.each(sampleCases(Object.entries(abuses)))("recovers from %s", async (_abuse, abuse) => {
     const bytes = abuse.encode(listener);
     const baseline = measureHeap();
     const sockets: Socket[] = [];

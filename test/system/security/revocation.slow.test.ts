@@ -21,6 +21,7 @@ import { startNodes } from "../../support/fixtures.js";
 import { openHttp, requestHttp } from "../../support/httpClient.js";
 import { steadyLeader, type InProcessCluster } from "../../support/inProcessCluster.js";
 import { outputOf, runInTerminal } from "../../support/terminal.js";
+import { isThorough } from "../../support/thorough.js";
 
 /** Resolves to whether one use of a credential succeeds. */
 type Probe = () => Promise<boolean>;
@@ -49,7 +50,7 @@ const issue: Record<Kind, Step> = {
   certificate: (name) => cert("client", name),
 };
 
-const cases: [name: string, kind: Kind, ending: Step[]][] = [
+const allCases: [name: string, kind: Kind, ending: Step[]][] = [
   ["password-changed", "password", [issue.password]],
   ["password-removed", "password", [removeSecret]],
   ["password-user-removed", "password", [removeUser]],
@@ -65,6 +66,8 @@ const cases: [name: string, kind: Kind, ending: Step[]][] = [
   ["revoked-without-files", "certificate", [deleteFiles, revoke]],
   ["revoked-and-reissued", "certificate", [revoke, issue.certificate]],
 ];
+/** The sample has the cases that end with a new credential, which the test also uses. */
+const cases = allCases.filter(([, kind, ending]) => isThorough || ending.at(-1) === issue[kind]);
 
 function addSecret(user: string, is_token: boolean): Promise<void> {
   const secret = { id: randomBytes(8), password: randomBytes(32).toString("hex") };
