@@ -9,8 +9,8 @@ export const serverMutants: readonly Mutant[] = [
     breaks: "a request that is in the log twice is applied twice",
     layer,
     file: "kvserver/state/kvStateMachine.ts",
-    from: "if (known !== null) return known; const { maxKeyBytes",
-    to: "if (known === undefined) return known; const { maxKeyBytes",
+    from: "if (known !== null) return known; this.writeCount++; const { maxKeyBytes",
+    to: "if (known === undefined) return known; this.writeCount++; const { maxKeyBytes",
   },
   {
     name: "every v1 client is a stock clerk",
