@@ -27,6 +27,10 @@ const groups = {
       `npm run -s build:if-stale && ${tool("tools/bench/endurance/main")}`,
       "an hour of steady load on embedded nodes, whose resource use must level off",
     ],
+    month: [
+      `npm run -s build:if-stale && ${tool("tools/bench/month/main")}`,
+      "ten minutes of deployments, crashes and a full store, as a web application's users see them",
+    ],
     fuzz: [
       tool("test/rpc/fuzz/main", "--expose-gc"),
       "sends a million malformed messages to a server",

@@ -144,3 +144,52 @@ export function plotSeries(
   });
   return drawFrame(title, note, top + Math.ceil(series.length / 2) * panelHeight - 10, parts);
 }
+
+/** A named part of a time axis, in seconds. */
+export interface Span {
+  readonly name: string;
+  readonly from: number;
+  readonly to: number;
+}
+
+/** Stacks logarithmic bar charts with one value per second, and shades the spans across all of them. */
+export function plotTimeline(
+  title: string,
+  note: string,
+  panels: readonly { readonly name: string; readonly values: readonly number[] }[],
+  spans: readonly Span[],
+): string {
+  const [left, right, top, decadeHeight] = [68, width - 36, 132, 28];
+  const seconds = panels[0]!.values.length;
+  const toX = (second: number): number => left + (second / seconds) * (right - left);
+  const drawBox = (from: number, to: number, y: number, height: number): string =>
+    `M${toX(from).toFixed(1)} ${y}v-${height.toFixed(1)}H${toX(to).toFixed(1)}V${y}z`;
+  // The scale starts below 1, so that a value of 1 is visible.
+  const toHeight = (value: number): number =>
+    Math.max(0, (Math.log10(value) + 0.25) * decadeHeight);
+
+  const parts: string[] = [];
+  let bottom = top;
+  for (const { name, values } of panels) {
+    const max = 10 ** Math.ceil(Math.log10(Math.max(10, ...values)));
+    parts.push(drawText(left, bottom + 20, name, "start", "title"));
+    bottom += 36 + toHeight(max);
+    for (let tick = 1; tick <= max; tick *= 10)
+      parts.push(
+        `<path d="M${left} ${bottom - toHeight(tick)}H${right}" class="grid"/>`,
+        drawText(left - 8, bottom - toHeight(tick), tick.toLocaleString("en"), "end", "note"),
+      );
+    const bars = values.map((value, at) =>
+      value > 0 ? drawBox(at, at + 1, bottom, toHeight(value)) : "",
+    );
+    parts.push(`<path d="${bars.join("")}" class="ours"/>`);
+  }
+  for (let minute = 0; minute <= seconds / 60; minute++)
+    parts.push(drawText(toX(60 * minute), bottom + 14, `${minute} min`, "middle", "note"));
+
+  const shades = spans.flatMap(({ name, from, to }) => [
+    `<path d="${drawBox(from, Math.max(to, from + 1), bottom, bottom - top)}" class="behind" opacity="0.25"/>`,
+    `<g transform="translate(${toX(from).toFixed(1)} ${top - 6}) rotate(-50)">${drawText(0, 0, name)}</g>`,
+  ]);
+  return drawFrame(title, note, bottom + 34, [...shades, ...parts]);
+}
