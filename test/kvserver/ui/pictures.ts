@@ -68,6 +68,9 @@ async function startJobs({ client: clerk }: ProcessCluster): Promise<void> {
   const receipts = new Queue(shop, "receipts");
   receipts.work(() => Promise.reject(error), { maxAttempts: 3, onError });
   for (const id of ["order-1017", "order-1042"]) await receipts.enqueue({}, { id });
+  const webhooks = new Queue(shop, "webhooks");
+  webhooks.work(() => Promise.reject(new Error("the endpoint responded with 502")), { onError });
+  await webhooks.enqueue({});
   new Queue(clerk, "thumbnails").work(() => sleep(4_000), { concurrency: 4, onError });
   for (const name of ["exports", "thumbnails"])
     for (let count = 0; count < 200; count++) await new Queue(clerk, name).enqueue({});
