@@ -3,6 +3,7 @@ import fs from "node:fs";
 import { syncBuiltinESMExports } from "node:module";
 import { Server } from "node:net";
 import path from "node:path";
+import { isMainThread } from "node:worker_threads";
 import { afterEach, expect, onTestFinished, test, vi } from "vitest";
 import { writeIdentity } from "../../../cli/cert/identityDirectory.js";
 import { Supervisor } from "../../../cluster/node/supervisor.js";
@@ -206,24 +207,28 @@ test("during a shortage, the revocation list is known only while it is unchanged
   expect(() => readRevocationList(directory)).toThrow("EMFILE");
 });
 
-test("a scheduled backup survives a shortage at each call on its files", async () => {
-  const backupDir = tempDir();
-  const failed: string[] = [];
-  const isFirst = failOnce(failed);
-  const old = "node0-20000101T000000Z.backup";
-  fs.writeFileSync(path.join(backupDir, old), "");
-  const calls = ["mkdir", "open", "readdir", "rename", "statfs", "unlink"];
-  for (const name of calls)
-    failFiles(name, (it) => it.startsWith(backupDir) && isFirst(`${name} ${it}`), "ENOMEM");
-  const { maintenance } = (await startNodes(1, { backupDir, maxBackups: 1 })).node(0).server;
-  await eventually(
-    "the next backup",
-    async () => Boolean(maintenance.backupProblem) || !fs.existsSync(path.join(backupDir, old)),
-  );
-  expect(maintenance.backupProblem).toBe("");
-  expect(fs.readdirSync(backupDir)).toEqual([expect.stringMatching(/\.backup$/)]);
-  expect(new Set(failed.map((it) => it.split(" ")[0]))).toEqual(new Set(calls));
-});
+// The mutants' tests run in a worker thread. There, disk threads make these calls, and `failFiles` can't reach them.
+test.runIf(isMainThread)(
+  "a scheduled backup survives a shortage at each call on its files",
+  async () => {
+    const backupDir = tempDir();
+    const failed: string[] = [];
+    const isFirst = failOnce(failed);
+    const old = "node0-20000101T000000Z.backup";
+    fs.writeFileSync(path.join(backupDir, old), "");
+    const calls = ["mkdir", "open", "readdir", "rename", "statfs", "unlink"];
+    for (const name of calls)
+      failFiles(name, (it) => it.startsWith(backupDir) && isFirst(`${name} ${it}`), "ENOMEM");
+    const { maintenance } = (await startNodes(1, { backupDir, maxBackups: 1 })).node(0).server;
+    await eventually(
+      "the next backup",
+      async () => Boolean(maintenance.backupProblem) || !fs.existsSync(path.join(backupDir, old)),
+    );
+    expect(maintenance.backupProblem).toBe("");
+    expect(fs.readdirSync(backupDir)).toEqual([expect.stringMatching(/\.backup$/)]);
+    expect(new Set(failed.map((it) => it.split(" ")[0]))).toEqual(new Set(calls));
+  },
+);
 
 test("each listening socket survives a failed accept", async () => {
   const listen = vi.spyOn(Server.prototype, "listen");
