@@ -169,7 +169,7 @@ export class PublicHandle extends EventEmitter<NodeEvents> {
   /**
    * Closes this object. If the node runs in this process, and no other open object in this process uses it, the node
    * hands over leadership, stops, and releases its port and its directory. It remains a member of the cluster.
-   * Idempotent.
+   * If other processes are attached, it first spends up to 5 s on a snapshot, which shortens their takeover. Idempotent.
    * @throws StorageError if the disk fails during the shutdown. An earlier failure is not reported again.
    */
   close(): Promise<void> {

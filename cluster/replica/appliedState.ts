@@ -42,6 +42,7 @@ interface PendingRead {
 }
 
 const snapshotReadBytes = 256 * 1024;
+const snapshotPollMs = 10;
 /**
  * Applying yields to the event loop after this many small entries, or as much work in larger ones. Otherwise a long
  * backlog, as after a restart, would keep the node from hearing its leader.
@@ -127,6 +128,18 @@ export class AppliedState<Machine extends RawStateMachine = RawStateMachine> {
   /** Must not be called while an entry is partly applied. */
   snapshotIfDue(): void {
     if (this.#lastApplied > 0) this.#snapshots.takeIfDue(this.#lastApplied, this.#machine);
+  }
+
+  /** Shortens the log that the next start replays: see `SnapshotTaker.requestEarly`. Waits for at most `timeoutMs`. */
+  async snapshotEarly(timeoutMs: number): Promise<void> {
+    if (!this.isLoaded) return;
+    const { environment } = this.#config;
+    const deadline = environment.now() + timeoutMs;
+    this.#snapshots.requestEarly(this.#machine);
+    while (this.#snapshots.isBusy && environment.now() < deadline) {
+      if (!this.#isApplying) this.snapshotIfDue();
+      await delay(environment, snapshotPollMs);
+    }
   }
 
   /** See `SnapshotTaker.snapshotForBackup`. Also returns null while an entry is partly applied. */

@@ -23,6 +23,8 @@ export interface LogSinceSnapshot {
 const largeWriteBytes = 32_768;
 /** Large writes or a backup may defer a snapshot until the log reaches this size. */
 const deferredLogBytes = 256 * MiB;
+/** An early snapshot needs this share of the usual log growth. A shorter log adds little to the time of a start. */
+const earlyShare = 1 / 16;
 
 /**
  * A snapshot is due when the log has grown by `snapshotLogBytes` and by the size of the previous snapshot (thesis
@@ -66,6 +68,7 @@ export class SnapshotTaker {
   #writeCount = 0;
   #isTaking = false;
   #isPostponed = false;
+  #isRequested = false;
   /** The most recently opened state snapshot, which either log compaction or a backup is reading. */
   #snapshot: RawSnapshot | null = null;
 
@@ -87,11 +90,26 @@ export class SnapshotTaker {
     return this.#snapshot?.isOpen === true;
   }
 
+  /** True while a snapshot is being written, or a requested one is about to be. */
+  get isBusy(): boolean {
+    return this.#isTaking || (this.#isRequested && !this.#isPostponed);
+  }
+
+  /** Makes the next snapshot due now, unless the log is short or snapshots are disabled. */
+  requestEarly(machine: RawStateMachine): void {
+    const { snapshotLogBytes } = this.#config.options;
+    const usualBytes = Math.max(snapshotLogBytes, machine.getSnapshotBytes("full"));
+    this.#isRequested = snapshotLogBytes >= 0 && this.#since.bytes >= earlyShare * usualBytes;
+  }
+
   takeIfDue(index: number, machine: RawStateMachine): void {
     const { options, space, maySnapshot } = this.#config;
-    if (this.#isTaking || (this.#since.bytes < options.snapshotLogBytes && !space().isLow)) return;
+    if (this.#isTaking) return;
+    if (!this.#isRequested && this.#since.bytes < options.snapshotLogBytes && !space().isLow)
+      return;
     const stateBytes = machine.getSnapshotBytes("full");
-    if (!this.#isPostponed && !snapshotIsDue(this.#since, stateBytes, space(), options)) return;
+    const isPending = this.#isRequested || this.#isPostponed;
+    if (!isPending && !snapshotIsDue(this.#since, stateBytes, space(), options)) return;
     if (this.isReading && !this.#backupTakesTooLong(stateBytes)) return;
     this.#snapshot?.close();
     if (this.#hasCapacity(stateBytes) && maySnapshot?.() !== false)
@@ -127,6 +145,7 @@ export class SnapshotTaker {
     const fitting = Math.floor(entries * Math.min(1, maxTrailingBytes / bytes));
     const trailing = this.#config.space().isLow ? 0 : Math.min(options.trailingEntries, fitting);
     this.#isTaking = true;
+    this.#isRequested = false;
     this.#since = { bytes: 0, entries: 0, writes: 0, snapshotBytes };
     this.#snapshot = snapshot;
     raft

@@ -56,6 +56,8 @@ export class DirectoryServer {
   #reaper: LeaseReaper | undefined;
   #hasFailed = false;
   #local: RpcProvider;
+  /** The number of connections from other processes. */
+  #attachedCount = 0;
 
   /** @throws ConfigError */
   constructor(options: WorkerOptions, embedded: EmbeddedApplication, reporter: Reporter) {
@@ -106,9 +108,17 @@ export class DirectoryServer {
 
   /** Does not wait for a start or a join in progress. Ending the thread interrupts it, which is as safe as a crash. */
   async stop(): Promise<void> {
+    if (this.node !== undefined && this.#attachedCount > 0 && !this.#hasFailed)
+      await this.#embedded.prepareTakeover?.(this.node.server);
     this.#service.setOpen(false);
     this.#guard.close();
     await this.#supervisor?.stop();
+  }
+
+  #attach(socket: Socket): void {
+    this.#attachedCount++;
+    socket.once("close", () => this.#attachedCount--);
+    this.accept(socket);
   }
 
   #fail(error: Error): void {
@@ -136,7 +146,7 @@ export class DirectoryServer {
         return await ownDirectory(
           this.#options,
           this.#service.proof,
-          (it) => this.accept(it),
+          (it) => this.#attach(it),
           this.#reporter.log,
         );
       } catch (error) {

@@ -48,6 +48,24 @@ test.each(["SIGTERM", "SIGKILL"] as const)(
   },
 );
 
+test("an owner that closes leaves a snapshot, so that the takeover need not replay its log", async () => {
+  const dataDir = tempDir();
+  const owner = await startProcess({ dataDir });
+  const node = await start({ dataDir });
+  const getStatus = async () => (await node.status())[0]!.status!;
+  await Promise.all(
+    Array.from({ length: 2_000 }, (_, n) => node.clerk.put(`${n}`, "x".repeat(1_000))),
+  );
+  const { snapshotIndex, lastApplied } = await getStatus();
+  expect(snapshotIndex).toBe(0);
+
+  owner.child.kill("SIGTERM");
+  let count = 0;
+  while (node.role !== "owner") expect(await node.clerk.add("count", 1)).toBe(++count);
+  expect(await node.clerk.count()).toBe(2_001);
+  expect((await getStatus()).snapshotIndex).toBeGreaterThanOrEqual(lastApplied);
+});
+
 test("processes that start together and exit one by one count every write", async () => {
   const [options] = await planInstances(1);
   const processes = [1, 2, 3, 4, 5].map((nth) =>

@@ -1,7 +1,7 @@
 import { setImmediate } from "node:timers/promises";
 import { setFlagsFromString } from "node:v8";
 import { runInNewContext } from "node:vm";
-import { expect, test } from "vitest";
+import { describe, expect, test, vi } from "vitest";
 import { createKvFactory } from "../../../kvserver/kvServer.js";
 import { kvDefaults } from "../../../kvserver/options.js";
 import { realEnvironment } from "../../../lib/environment.js";
@@ -143,4 +143,46 @@ test("no backup is opened while an entry is partly applied", async () => {
   expect(state.snapshotForBackup()).toBeNull();
   await applying;
   expect(state.snapshotForBackup()).toMatchObject({ meta: { index: 1 } });
+});
+
+describe("an early snapshot", () => {
+  const options = { ...kvDefaults, snapshotLogBytes: 16_000 };
+  const commands = Array.from({ length: 50 }, (_, i) => command(i + 1, "a"));
+
+  test.each([
+    ["the log is short", { options: kvDefaults }],
+    ["snapshots are disabled", { options: { ...options, snapshotLogBytes: -1 } }],
+    ["the disk is full", { space: () => ({ ...hasCapacity, freeBytes: 0, isLow: true }) }],
+  ])("is skipped if %s", async (_, overrides) => {
+    const save = vi.fn<typeof raft.snapshot>(raft.snapshot);
+    const state = appliedState({ options, raft: { ...raft, snapshot: save }, ...overrides });
+    await state.apply(commands);
+    await state.snapshotEarly(Infinity);
+    expect(save).not.toHaveBeenCalled();
+  });
+
+  test("waits for a backup, and does not abort it", async () => {
+    const save = vi.fn<typeof raft.snapshot>(raft.snapshot);
+    const state = appliedState({ options, raft: { ...raft, snapshot: save } });
+    await state.apply(commands);
+    const backup = state.snapshotForBackup()!.snapshot;
+    const taking = state.snapshotEarly(Infinity);
+    expect(backup.isOpen).toBe(true);
+    expect(save).not.toHaveBeenCalled();
+    backup.close();
+    await taking;
+    expect(save).toHaveBeenCalledOnce();
+  });
+
+  test("is awaited only until the timeout if the disk hangs", async () => {
+    const save = vi.fn<typeof raft.snapshot>(() => new Promise<boolean>(() => {}));
+    let nowMs = 0;
+    const environment = { ...realEnvironment, now: () => nowMs };
+    const state = appliedState({ options, environment, raft: { ...raft, snapshot: save } });
+    await state.apply(commands);
+    const taking = state.snapshotEarly(1_000);
+    nowMs = 1_000;
+    await taking;
+    expect(save).toHaveBeenCalledOnce();
+  });
 });
