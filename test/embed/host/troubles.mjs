@@ -3,6 +3,7 @@ import assert from "node:assert/strict";
 import { once } from "node:events";
 import { closeSync, mkdirSync, openSync, readdirSync, renameSync, rmdirSync } from "node:fs";
 import { join } from "node:path";
+import { setTimeout } from "node:timers/promises";
 import { startNode } from "../../../dist/embed/index.js";
 import { keepProcessAlive } from "../../../dist/lib/environment.js";
 import { processWide } from "../../../dist/embed/processWide.js";
@@ -68,6 +69,8 @@ const scenarios = {
     const directory = join(options.dataDir, "node0");
     renameSync(directory, join(root, "moved"));
     mkdirSync(directory);
+    // An attempt that has already passed its check can't notice the replacement, so it must still find no descriptor.
+    await setTimeout(200);
     release();
     assert.equal((await failed)[0].code, "MISSING");
     assert.deepEqual(readdirSync(directory), []);
