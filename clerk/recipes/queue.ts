@@ -1,5 +1,5 @@
 import { KiB } from "../../lib/bytes.js";
-import { formatValue, getErrorMessage } from "../../lib/errors.js";
+import { formatValue, getErrorCode, getErrorMessage } from "../../lib/errors.js";
 import { checkInteger, checkOptions, ClerkError, invalidArgument } from "../clerkError.js";
 import { json, type CallOptions, type KeyRange, type Schema, type ValueCodec } from "../index.js";
 import { scan } from "../scan.js";
@@ -175,12 +175,19 @@ export class Queue<In = unknown, Out = In> {
     return task.repeat(() => worker.work()).repeat(() => worker.drain());
   }
 
-  /** Counts the jobs and the workers. */
+  /**
+   * Counts the jobs and the workers at one revision. If heavy writes compact that revision meanwhile, the counts come from
+   * slightly different moments.
+   */
   async counts(options?: CallOptions): Promise<QueueCounts> {
     const steps = this.#store.transaction().readRange({ prefix: prefixes.workers });
     const { revision, reads } = await steps.commit(options);
     const nowMs = this.#namespace.clock.now();
-    const count = (range: KeyRange) => this.#store.count(range, { ...options, revision });
+    const count = (range: KeyRange) =>
+      this.#store.count(range, { ...options, revision }).catch((error: unknown) => {
+        if (getErrorCode(error) !== "COMPACTED") throw error;
+        return this.#store.count(range, options);
+      });
     const [live, notDue, active, activeNotDue, dead] = await Promise.all([
       count({ prefix: prefixes.due }),
       count(getRanges(prefixes.due, nowMs).delayed),
@@ -189,8 +196,9 @@ export class Queue<In = unknown, Out = In> {
       count(getRanges(prefixes.claims, nowMs).delayed),
       count({ prefix: prefixes.dead }),
     ]);
-    const delayed = notDue - activeNotDue;
-    return { waiting: live - delayed - active, delayed, active, dead, workers: reads[0]!.length };
+    const delayed = Math.max(0, notDue - activeNotDue);
+    const waiting = Math.max(0, live - delayed - active);
+    return { waiting, delayed, active, dead, workers: reads[0]!.length };
   }
 
   /**

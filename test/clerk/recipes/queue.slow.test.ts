@@ -2,6 +2,7 @@ import { expect, onTestFinished, test, vi } from "vitest";
 import { z } from "zod";
 import { getInternals, type Clerk } from "../../../clerk/clerk.js";
 import { ClerkError } from "../../../clerk/clerkError.js";
+import { Namespace } from "../../../clerk/namespace.js";
 import { RaftServerRpcUtil } from "../../../clerk/raftServerRpcUtil.js";
 import { cron, listQueues, Queue, type Job } from "../../../clerk/recipes/index.js";
 import { OperationKind, type KvReply } from "../../../proto/keyValue.js";
@@ -269,6 +270,23 @@ test("a backlog of large messages that has filled the store can be drained", asy
     maxAttempts: 1,
   });
   await waitForCounts(queue);
+});
+
+test("counts succeeds although the history is compacted between its requests", async () => {
+  const clerk = (await startCluster({ settings: { maxDataBytes: 2 ** 24 } })).clerk();
+  const queue = new Queue<number>(clerk, "q");
+  await fill(queue, 3);
+  const count = vi.spyOn(Namespace.prototype, "count");
+  onTestFinished(() => count.mockRestore());
+  count.mockImplementationOnce(async function (this: Namespace, range, options) {
+    // The loop ends when the count fails with COMPACTED.
+    for (;;) {
+      await clerk.put("other", "x".repeat(2 ** 19));
+      await this.count(range, options);
+    }
+  });
+  expect(await queue.counts()).toEqual({ waiting: 3, delayed: 0, active: 0, dead: 0, workers: 0 });
+  await expect(count.mock.results[0]!.value).rejects.toMatchObject({ code: "COMPACTED" });
 });
 
 test("a schema checks both ends, and the commands show and repair the result", async () => {
