@@ -6,8 +6,16 @@ delete process.env["NODE_EXTRA_CA_CERTS"];
 const all = ["test/**/*.test.ts"];
 /** These take seconds of CPU time each: they start many clusters, inject faults, try random inputs, or drive a browser. */
 const slow = ["test/**/*.slow.test.ts"];
-/** The server simulation replaces its process's global timers. */
-const withoutTimers = ["test/sim/{servers,labs/kv}/*.test.ts"];
+/**
+ * Simulations replace their process's timers and `Math.random`, so they get processes of their own. Whatever another test has
+ * left running, such as a third-party client that reconnects, would otherwise draw their random numbers.
+ */
+const simulated = ["test/sim/**/*.test.ts"];
+const simulatedFiles: Readonly<Record<string, string[]>> = {
+  test: simulated,
+  quick: simulated,
+  clusters: ["test/sim/**/*.slow.test.ts"],
+};
 const files: Readonly<Record<string, string[]>> = {
   test: all,
   /** `npm test`: excludes the files of `npm run test:clusters`. */
@@ -40,7 +48,7 @@ export default defineConfig(({ mode }) => ({
         test: {
           name: "shared",
           include: files[mode]!,
-          exclude: [...withoutTimers, ...(mode === "quick" ? slow : [])],
+          exclude: [...simulated, ...(mode === "quick" ? slow : [])],
           isolate: false,
         },
       },
@@ -48,7 +56,8 @@ export default defineConfig(({ mode }) => ({
         extends: true,
         test: {
           name: "simulated",
-          include: mode === "test" || mode === "clusters" ? withoutTimers : [],
+          include: simulatedFiles[mode] ?? [],
+          exclude: mode === "quick" ? slow : [],
           isolate: false,
         },
       },
