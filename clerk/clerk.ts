@@ -33,7 +33,7 @@ import { LeaseManager } from "./locks/leaseManager.js";
 import { callMethod, ClusterMembers } from "./clusterMembers.js";
 import { Namespace } from "./namespace.js";
 import { NodeChannels } from "./nodeChannels.js";
-import { clerkDefaults, clerkLimits, type ClerkOptions } from "./options.js";
+import { clerkDefaults, clerkLimits, maxFlushMs, type ClerkOptions } from "./options.js";
 import { RaftServerRpcUtil } from "./raftServerRpcUtil.js";
 import { fetchStatus } from "./fetchStatus.js";
 import { Updates } from "./calls/updates.js";
@@ -84,7 +84,13 @@ export interface ClerkSettings extends Overrides<ClerkOptions>, Security {
    * @internal
    */
   readonly connect?:
-    ((node: ClerkNode, rpc: RpcOptions, credentials: ChannelCredentials) => ServerNode) | undefined;
+    | ((
+        node: ClerkNode,
+        rpc: RpcOptions,
+        credentials: ChannelCredentials,
+        endpoint: Endpoint,
+      ) => ServerNode)
+    | undefined;
   /** Returns the ID of a new lease, given a random one. @internal */
   readonly chooseLeaseId?: ((randomId: Uint8Array) => Uint8Array) | undefined;
   /** @internal */
@@ -95,9 +101,6 @@ const backgroundEnvironment: ClerkEnvironment = {
   ...realEnvironment,
   setTimer: (ms, task) => inBackground(() => realEnvironment.setTimer(ms, task)),
 };
-
-/** How long `close` waits for earlier writes. */
-const maxFlushMs = 5_000;
 
 const rpcOptionNames = toOptionNames(rpcDefaults);
 const settingNames: OptionNames<ClerkSettings> = {
@@ -241,7 +244,7 @@ export class Clerk extends Namespace {
           authenticate: (connection) => authenticate(connection, endpoint, calls.view, login),
         };
         return (
-          connect?.(address, rpc, credentials) ??
+          connect?.(address, rpc, credentials, endpoint) ??
           connectOverTcp(address, { ...rpc, ...security, credentials }, emit)
         );
       },
@@ -360,7 +363,7 @@ export class Clerk extends Namespace {
   }
 
   /**
-   * Tells the background tasks to stop, and waits up to 5 s for the writes and updates that were called before. Then
+   * Tells the background tasks to stop, and waits up to 5 s for them and for earlier writes and updates. Then
    * revokes this Clerk's leases, which releases their locks, and closes the connections. Calls work until then, and those
    * that are still pending reject with CLOSED. Idempotent.
    */
@@ -370,8 +373,8 @@ export class Clerk extends Namespace {
 
   async #close(): Promise<void> {
     this.#calls.closeRequested.abort(new ClerkError("CLOSED", "the Clerk was closed"));
-    const { environment, unsettled } = this.#calls;
-    if (unsettled.length > 0) await settleWithin(environment, maxFlushMs, unsettled);
+    const { environment, unsettled, closing } = this.#calls;
+    if (unsettled.length > 0) await settleWithin(environment, maxFlushMs, unsettled, closing);
     if (!this.#leases.isIdle) await this.#leases.close();
     this.#calls.close();
   }

@@ -148,7 +148,7 @@ export function checkCertificateOnly(cluster: KnownCluster): ChannelCredentials 
   return { authenticate: async (connection) => rejectIf(cluster.checkCertificate(connection)) };
 }
 
-async function fetchMembers(connection: ManagedConnection): Promise<MemberList> {
+export async function fetchMembers(connection: ManagedConnection): Promise<MemberList> {
   try {
     return readMembers(await callUnary(connection, ClusterMethods.ListMembers, {}));
   } catch (error) {

@@ -339,6 +339,11 @@ export class Namespace<In = string | Uint8Array, Out = string> {
     this.#calls.writes.holdUntil(new Promise((resolve) => nextTick(resolve)));
   }
 
+  /** Makes `Clerk.close` wait for `work`, as it does for earlier writes. @internal */
+  awaitAtClose(work: Promise<void>): Promise<void> {
+    return this.#calls.track(work);
+  }
+
   // --- reading
 
   /** Returns the value of `key`, or `undefined` if the key does not exist. */

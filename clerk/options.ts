@@ -35,3 +35,6 @@ export const clerkLimits = {
   leaseTtlMs: 10_000,
   minLeaseTtlMs: 1_000,
 } as const;
+
+/** How long a `close` waits for the work that was begun before it. */
+export const maxFlushMs = 5_000;

@@ -97,7 +97,11 @@ export abstract class ReplicaServer<
     this.wallClock = wallClock;
     const clock = (this.clock = new LogClock(() => environment.now()));
     const redirects = (this.redirects = new Redirects(raft, environment));
-    const requests = (this.requests = new PendingRequests(environment, options.requestTimeoutMs));
+    const requests = (this.requests = new PendingRequests(
+      environment,
+      options.requestTimeoutMs,
+      () => this.loading,
+    ));
     const proposals = (this.proposals = new Proposals({
       raft,
       persister,
@@ -120,6 +124,10 @@ export abstract class ReplicaServer<
       proposals,
       clock,
       space: () => persister.space,
+      getStoredLog() {
+        const { firstIndex, lastIndex } = raft.consensus.log;
+        return { bytes: persister.logBytes, entries: lastIndex - firstIndex + 1 };
+      },
       maySnapshot: () => this.maySnapshot(),
       onProgress: () => this.onProgress(),
       onCheck: (index, command) => this.checks.applied(index, command),

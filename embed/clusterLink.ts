@@ -48,6 +48,8 @@ export abstract class ClusterLink {
   hasQuorum = false;
   /** Makes the link's own calls, such as `status`. The application has a separate Clerk. */
   protected abstract readonly clerk: Clerk;
+  /** The `performance.now()` until which a node that is being closed may work on a snapshot. */
+  protected flushDeadline = 0;
   readonly #stopping = new AbortController();
   /** The references are weak, so that a hot reload does not leak the module that it has replaced. */
   readonly #subscribers = new Set<WeakRef<Subscriber>>();
@@ -86,11 +88,12 @@ export abstract class ClusterLink {
   }
 
   /** The last subscriber stops the node. @throws the node's failure during the shutdown. */
-  async unsubscribe(subscriber: Subscriber): Promise<void> {
+  async unsubscribe(subscriber: Subscriber, flushDeadline: number): Promise<void> {
     for (const it of this.#subscribers) if (it.deref() === subscriber) this.#subscribers.delete(it);
     this.#retained.delete(subscriber);
     if (this.#newest === subscriber) this.#newest = undefined;
     if (--this.#openCount > 0) return;
+    this.flushDeadline = flushDeadline;
     this.#stopping.abort();
     await this.#stopped;
     if (this.#failure !== undefined) throw this.#failure;

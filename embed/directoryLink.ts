@@ -8,7 +8,7 @@ import { guardLogger, type Logger } from "../lib/logger.js";
 import { StorageError } from "../lib/files/storageError.js";
 import { checkStoreUser } from "../lib/files/storeUser.js";
 import { findShortage } from "../lib/shortage.js";
-import { clearInterval, setInterval } from "../lib/timers.js";
+import { clearInterval, performance, setInterval } from "../lib/timers.js";
 import { LocalNode_Stub, LocalNodeMethods, type mprpc } from "../proto/index.js";
 import type { MprpcChannel } from "../rpc/mprpcChannel.js";
 import { RpcError } from "../rpc/status.js";
@@ -168,7 +168,11 @@ export class DirectoryLink extends ClusterLink {
       )
         await this.pause(minRetryMs);
     };
-    await thread.run(this.stopping, () => void follow().catch((error: Error) => this.fail(error)));
+    const stop = (): void => thread.stop(Math.max(0, this.flushDeadline - performance.now()));
+    this.stopping.addEventListener("abort", stop);
+    await thread
+      .run(() => void follow().catch((error: Error) => this.fail(error)))
+      .finally(() => this.stopping.removeEventListener("abort", stop));
     if (this.stopping.aborted) return;
     this.route.thread = undefined;
     this.#turn.onGaveWay();
@@ -248,6 +252,7 @@ export class DirectoryLink extends ClusterLink {
       previous.split_brain_count === split_brain_count;
     this.#state = state;
     this.id = state.id;
+    this.route.followMembership(state);
     if (!state.awaits_peer) this.#turn.onOwnerReached();
     if (state.must_give_way) this.route.thread?.stop();
     this.setLeader(state.leader ?? undefined);

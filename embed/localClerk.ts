@@ -12,6 +12,7 @@ import { NodeChannels } from "../clerk/nodeChannels.js";
 import { clerkDefaults } from "../clerk/options.js";
 import { RaftServerRpcUtil } from "../clerk/raftServerRpcUtil.js";
 import { ConfigError } from "../lib/configError.js";
+import { realEnvironment } from "../lib/environment.js";
 import { dateNow } from "../lib/timers.js";
 import { LocalNodeMethods, type mprpc } from "../proto/index.js";
 import { probeTimeoutMs } from "../proto/limits.js";
@@ -20,6 +21,8 @@ import type { ChannelCredentials } from "../rpc/authentication.js";
 import { MprpcChannel, type ChannelOptions } from "../rpc/mprpcChannel.js";
 import { RpcError, RpcStatus } from "../rpc/status.js";
 import { callUnary } from "../rpc/stub.js";
+import { createSecretTls, type SharedSecret } from "../rpc/tls/sharedSecret.js";
+import { FallbackChannel, type FallbackConfig, type Membership } from "./fallbackChannel.js";
 import {
   checkSameStore,
   connectToOwner,
@@ -43,6 +46,8 @@ export class LocalRoute {
   storeId = "";
   /** The highest `NodeState.commit_index` of the owners so far. */
   commitIndex = 0;
+  /** From the last node that was running. Undefined if that has reported a split brain. */
+  membership: Membership | undefined;
   /** Identifies the owner that has sent `storeId`. */
   #storeProof = "";
   readonly #dataDir: string;
@@ -90,28 +95,55 @@ export class LocalRoute {
     this.storeId = store_id;
     this.#storeProof = proof;
   }
+
+  followMembership(state: mprpc.embedded.v1.NodeState): void {
+    const { cluster_id: clusterId, id, address, members, split_brain } = state;
+    if (clusterId === "") return;
+    const peers = Object.values(members).filter((it) => it !== "" && it !== members[id]);
+    this.membership = split_brain === "" ? { clusterId, id, address, peers } : undefined;
+  }
 }
 
-/** A Clerk that talks only to the node in a directory, which forwards to the leader. */
+/**
+ * A Clerk that talks to the node in a directory, which forwards to the leader. Given the cluster's `secret`, which makes it
+ * the same user on every member, it calls the leader itself while that node can't serve.
+ */
 export class LocalClerk extends Clerk {
-  constructor(route: LocalRoute, settings: ClerkSettings = {}) {
+  constructor(route: LocalRoute, settings: ClerkSettings = {}, secret?: SharedSecret) {
     super([localAddress], {
       ...settings,
-      // There is no other node to try, and a short timeout would expire whenever the application blocks.
+      // A short timeout would expire whenever the application blocks.
       attemptTimeoutMs: clerkDefaults.timeoutMs,
       discover: false,
-      rpc: { ...localRpcOptions, ...settings.rpc },
-      connect(_address, rpc, login) {
-        const open = (): MprpcChannel => openLocalChannel(route, { ...rpc, credentials: login });
-        const stub = new RaftServerRpcUtil("", new NodeChannels(open(), open, rpc.maxStreams));
-        return Object.assign(stub, {
-          describe: () => route.name + (route.shortage && ` (${route.shortage})`),
-        });
+      connect(_address, rpc, credentials, endpoint) {
+        const pool = (open: () => MprpcChannel) => new NodeChannels(open(), open, rpc.maxStreams);
+        const local = pool(() =>
+          openLocalChannel(route, { ...rpc, ...localRpcOptions, credentials }),
+        );
+        const connect: FallbackConfig["connect"] = (peer, checked) => {
+          const tls = createSecretTls(secret!).client;
+          return pool(() => new MprpcChannel({ ...rpc, ...peer, tls, credentials: checked }));
+        };
+        const config = {
+          local,
+          route,
+          connect,
+          credentials,
+          endpoint,
+          environment: realEnvironment,
+        };
+        const fallback = secret === undefined ? undefined : new FallbackChannel(config);
+        const describe = (): string => {
+          const name = route.name + (route.shortage && ` (${route.shortage})`);
+          const leader = fallback?.leaderAddress;
+          return leader === undefined ? name : `${name}, or ${leader} in its place`;
+        };
+        return Object.assign(new RaftServerRpcUtil("", fallback ?? local), { describe });
       },
     });
   }
 
-  /** The node queries its peers, because this Clerk has no credentials for them. */
+  /** The node queries its peers, because this Clerk may have no credentials for them. */
   override async status(options: StatusOptions = {}): Promise<NodeStatus[]> {
     checkStatusOptions(options);
     const { node, probe = false, timeoutMs = clerkDefaults.attemptTimeoutMs } = options;

@@ -1,9 +1,10 @@
 import { EventEmitter } from "node:events";
 import { ClerkError } from "../clerk/clerkError.js";
+import { maxFlushMs } from "../clerk/options.js";
 import { keepProcessAlive } from "../lib/environment.js";
 import { setAsyncDispose } from "../lib/asyncDispose.js";
 import { SplitBrainError } from "../lib/splitBrainError.js";
-import { nextTick, queueMicrotask, setImmediate } from "../lib/timers.js";
+import { nextTick, performance, queueMicrotask, setImmediate } from "../lib/timers.js";
 import type { NodeStatus } from "../proto/nodeStatus.js";
 import type { NodeRole, ClusterLink, Subscriber } from "./clusterLink.js";
 
@@ -16,7 +17,7 @@ export interface NodeEvents {
    * process because no peer could connect to this one.
    */
   role: [role: NodeRole];
-  /** The node has had no leader for 3 s. Calls wait until their timeout, and locks will expire. */
+  /** The node has had no leader for 3 s. Unless the Clerk reaches one itself, calls time out and locks expire. */
   quorumLost: [];
   /** The node has a leader again, after `quorumLost`. */
   quorumRestored: [];
@@ -169,7 +170,9 @@ export class PublicHandle extends EventEmitter<NodeEvents> {
   /**
    * Closes this object. If the node runs in this process, and no other open object in this process uses it, the node
    * hands over leadership, stops, and releases its port and its directory. It remains a member of the cluster.
-   * If other processes are attached, it first spends up to 5 s on a snapshot, which shortens their takeover. Idempotent.
+   *
+   * Before that, it spends up to 5 s in all on earlier writes or proposals, on the tasks that it stops, and on a snapshot
+   * that shortens the store's next start. Unless the disk hangs, it completes within 8 s. Idempotent.
    * @throws StorageError if the disk fails during the shutdown. An earlier failure is not reported again.
    */
   close(): Promise<void> {
@@ -220,9 +223,12 @@ export class PublicHandle extends EventEmitter<NodeEvents> {
     this.#leader = this.#ready = undefined;
     this.#quorum = "lost";
     for (const reject of this.#rejections) reject(closedError(this.#failure));
+    // The clients and the snapshot share one limit, so that `close` ends well before `docker stop` kills the process.
+    const flushDeadline = performance.now() + maxFlushMs;
     try {
       await this.closeClients(this.#failure);
-      if (this.#failure === undefined) await this.#link.unsubscribe(this.#subscriber);
+      if (this.#failure === undefined)
+        await this.#link.unsubscribe(this.#subscriber, flushDeadline);
     } finally {
       if (this.#failure !== undefined) this.#emitLater("error", this.#failure);
       this.#emitLater("close");

@@ -104,7 +104,7 @@ export async function startNode(options: StartNodeOptions): Promise<EmbeddedNode
     () => new DirectoryLink({ options: resolved, log }),
   );
   const local = { ...settings, chooseLeaseId: member.leaseHolder?.chooseLeaseId };
-  return new EmbeddedNode(member, new LocalClerk(member.route, local)).open(signal);
+  return new EmbeddedNode(member, new LocalClerk(member.route, local, secret)).open(signal);
 }
 
 /** Returns the running link with this identity, so that repeated calls in one process open nothing new. */
@@ -128,7 +128,8 @@ const nodesByCalls = new WeakMap<object, EmbeddedNode>();
  */
 export class EmbeddedNode extends PublicHandle {
   /**
-   * A client that talks to this instance's node, which forwards to the leader. It is closed with this object, which
+   * A client that talks to this instance's node, which forwards to the leader. In a cluster with a `secret`, it calls the
+   * leader directly while that node can't serve, for example during a takeover. It is closed with this object, which
    * finishes its writes and releases its locks. If the node fails, its calls reject with CLOSED.
    *
    * Leases and locks are renewed from the application's thread, so they expire if it blocks for about their TTL.

@@ -1,5 +1,6 @@
 import type { ValueCodec } from "../clerk/codecs.js";
-import { keepProcessAlive } from "../lib/environment.js";
+import { maxFlushMs } from "../clerk/options.js";
+import { keepProcessAlive, realEnvironment, settleWithin } from "../lib/environment.js";
 import type { nodeTables, SettingsOf } from "../cluster/settings.js";
 import { formatValue } from "../lib/errors.js";
 import { ConfigError } from "../lib/configError.js";
@@ -101,6 +102,8 @@ export class Replica<Command, Result>
   implements ReplicaCalls<Command, Result>
 {
   readonly #machine: ReplicatedMachine<Command, Result>;
+  readonly #proposals = new Set<Promise<Result>>();
+  readonly #nodeStopping: AbortSignal;
 
   /** @internal */
   constructor(options: StartReplicaOptions<Command, Result>, resolved: WorkerOptions) {
@@ -117,10 +120,13 @@ export class Replica<Command, Result>
     });
     super(link);
     this.#machine = machine;
+    this.#nodeStopping = link.stopping;
   }
 
   propose(command: Command, options?: ReplicaCallOptions): Promise<Result> {
-    return keepProcessAlive(this.#machine.propose(command, options));
+    const result = this.#machine.propose(command, options);
+    this.#proposals.add(result);
+    return keepProcessAlive(result.finally(() => this.#proposals.delete(result)));
   }
 
   readBarrier(options?: ReplicaCallOptions): Promise<void> {
@@ -128,6 +134,8 @@ export class Replica<Command, Result>
   }
 
   protected override async closeClients(failure: Error | undefined): Promise<void> {
+    if (this.#proposals.size > 0)
+      await settleWithin(realEnvironment, maxFlushMs, this.#proposals, this.#nodeStopping);
     this.#machine.close(failure);
   }
 }

@@ -1,5 +1,6 @@
 import type { Socket } from "node:net";
 import { MessageChannel, type Worker } from "node:worker_threads";
+import { maxFlushMs } from "../clerk/options.js";
 import { guardLogger, type Logger } from "../lib/logger.js";
 import { codedError, getErrorCode, getErrorMessage } from "../lib/errors.js";
 import { findShortage } from "../lib/shortage.js";
@@ -32,16 +33,14 @@ export class WorkerController {
     this.#stub = new WorkerThread_Stub(this.channel);
   }
 
-  /** Runs the node until `signal` is aborted or it fails. Settles once the thread has exited, which releases its locks. */
-  async run(signal: AbortSignal, onStarted: () => void): Promise<void> {
+  /** Runs the node until it is stopped or fails. Settles once the thread has exited, which releases its locks. */
+  async run(onStarted: () => void): Promise<void> {
     let failure: Error | undefined = new Error("the node's worker thread exited unexpectedly");
-    const stop = (): void => this.stop();
     let hasStarted = false;
     this.#worker.on("error", (error) => (failure = hasStarted ? error : toStartError(error)));
     const exited = new Promise((resolve) => this.#worker.once("exit", resolve)).then(() =>
       this.channel.close(),
     );
-    signal.addEventListener("abort", stop);
     try {
       for await (const event of this.#stub.Run({})) {
         hasStarted = true;
@@ -52,15 +51,14 @@ export class WorkerController {
     } catch {
       // The thread has crashed, and its "error" event says why.
     }
-    signal.removeEventListener("abort", stop);
     void this.#worker.terminate();
     await exited;
     if (failure !== undefined) throw failure;
   }
 
-  /** Closes the node normally, which ends `run`. */
-  stop(): void {
-    this.#stub.Stop({}).catch(() => {});
+  /** Closes the node normally, which ends `run`. @param snapshotMs see `StopRequest`. */
+  stop(snapshotMs = maxFlushMs): void {
+    this.#stub.Stop({ snapshot_ms: snapshotMs }).catch(() => {});
   }
 
   /** Opens a connection to the node. */

@@ -73,14 +73,22 @@ export function keepProcessAlive<Result>(work: Promise<Result>): Promise<Result>
   return work.finally(() => clearInterval(timer));
 }
 
-/** Waits until all `promises` have settled, but for at most `ms`. Never rejects. */
+/** Waits until all `promises` have settled, but for at most `ms`, or until `signal` is aborted. Never rejects. */
 export function settleWithin(
   environment: Pick<Environment, "setTimer">,
   ms: number,
   promises: Iterable<Promise<unknown>>,
+  signal?: AbortSignal,
 ): Promise<void> {
   return new Promise((resolve) => {
-    const cancelTimer = environment.setTimer(ms, resolve);
-    void Promise.allSettled(promises).then(() => resolve(cancelTimer()));
+    const finish = (): void => {
+      cancelTimer();
+      signal?.removeEventListener("abort", finish);
+      resolve();
+    };
+    const cancelTimer = environment.setTimer(ms, finish);
+    signal?.addEventListener("abort", finish);
+    if (signal?.aborted) finish();
+    void Promise.allSettled(promises).then(finish);
   });
 }

@@ -67,6 +67,7 @@ const offers = {
   "rpc/http": ["crossSite", "httpError"],
   "rpc/services": ["gen/services"],
   "rpc/tls": ["revokedKeys", "sharedSecret", "tlsFiles", "tlsDirectory", "tlsOptions"],
+  "clerk/calls": ["outcome"],
   "raft/cpp": ["cppCluster", "options"],
   "raft/handshake": ["memberKey", "nodeHandshake", "nodeHello", "peerDirectory"],
   "raft/persister": [

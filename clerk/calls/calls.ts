@@ -127,7 +127,7 @@ export class Calls {
     );
   }
 
-  /** Includes a write or an update in `unsettled`, and returns it. */
+  /** Includes a write, an update or a task in `unsettled`, and returns it. */
   track<Result>(result: Promise<Result>, onSettled?: () => void): Promise<Result> {
     const link = this.#unsettled.add(result);
     const remove = (): void => {
@@ -138,7 +138,7 @@ export class Calls {
     return result;
   }
 
-  /** The writes and updates in progress, for which `Clerk.close` waits. */
+  /** The writes, updates and tasks in progress, for which `Clerk.close` waits. */
   get unsettled(): Promise<unknown>[] {
     return this.#unsettled.toArray();
   }

@@ -184,7 +184,7 @@ export function cron(
           old?.lastRun?.runner === runner
             ? { ...old, lastRun, previousError: undefined }
             : undefined,
-        { signal: namespace.closed, timeoutMs: Infinity },
+        { timeoutMs: Infinity },
       );
     } catch (failure) {
       const code = getErrorCode(failure);

@@ -77,6 +77,7 @@ export class Task {
   readonly signal: AbortSignal;
   readonly #stopping = new AbortController();
   readonly #title: string;
+  readonly #store: Namespace;
   readonly #onError: (error: Error) => void;
   readonly #loops: Promise<void>[] = [];
 
@@ -99,6 +100,7 @@ export class Task {
     if (ttlMs !== undefined) checkInteger(ttlMs, 1_000, "ttlMs");
     this.signal = anyAborted(this.#stopping.signal, namespace.closed, ...(signal ? [signal] : []));
     this.#title = title;
+    this.#store = namespace.reserved("");
     this.#onError = onError;
   }
 
@@ -113,7 +115,9 @@ export class Task {
 
   /** Calls `step` again and again, with a backoff after an error. @internal */
   repeat(step: () => Promise<void>): this {
-    this.#loops.push(keepingSignal(this.signal, keepProcessAlive(this.#loop(step))));
+    const loop = keepingSignal(this.signal, keepProcessAlive(this.#loop(step)));
+    // Otherwise a callback could finish just after the Clerk has closed, and its result would not be stored.
+    this.#loops.push(this.#store.awaitAtClose(loop));
     return this;
   }
 

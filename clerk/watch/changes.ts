@@ -38,12 +38,10 @@ export class Changes implements AbortListener {
   /** The node that serves the watch. Chosen at random by default, to spread the load. */
   #node: Endpoint;
   #stream: TimedStream | null = null;
-  /** Cancels the call that opens a stream. */
+  /** Cancels the call in progress while a stream is being opened. */
   #opening: AbortController | null = null;
   /** Idle timeout multiplier. Doubles after each timeout, because a large reply can be slow to transfer. */
   #timeoutFactor = 1;
-  /** Number of consecutive replies from nodes that had not yet reached `from`. */
-  #ahead = 0;
   #stopped = false;
 
   /** @param node the node to try first. */
@@ -75,7 +73,12 @@ export class Changes implements AbortListener {
       try {
         let reply = await (this.#stream?.next() ?? this.#connect());
         if (reply.fragment) reply = await this.#reassemble(reply);
-        return this.#read(reply);
+        const isLost =
+          reply.outcome === Outcome.compacted ||
+          (reply.outcome === Outcome.futureRevision && (await this.#isInFuture()));
+        if (!isLost) return this.#read(reply);
+        this.#leave();
+        return null;
       } catch (error) {
         this.#leave();
         this.#checkAborted();
@@ -147,21 +150,20 @@ export class Changes implements AbortListener {
     }
   }
 
-  #read(reply: WatchReply): WatchReply | null {
+  /** A node that lacks the revision may simply be lagging, so only a linearizable read can tell. */
+  async #isInFuture(): Promise<boolean> {
+    const { signal } = (this.#opening = new AbortController());
+    const { revision } = await this.#calls.read("watch", {}, { timeoutMs: Infinity, signal });
+    return this.from > revision + 1;
+  }
+
+  #read(reply: WatchReply): WatchReply {
     const { outcome, revision, history } = reply;
-    if (outcome === Outcome.futureRevision) this.#ahead++;
-    // A single node may simply be lagging. The revision is in the future only if no node has reached it.
-    if (outcome === Outcome.compacted || this.#ahead >= this.#calls.view.candidates.length) {
-      this.#leave();
-      this.#ahead = 0;
-      return null;
-    }
     if (outcome !== Outcome.ok)
       throw new RpcError(RpcStatus.UNAVAILABLE, `unexpected outcome ${outcome} from the node`);
     if (history.length > 0) this.#history = Uint8Array.from(history);
     this.from = revision + 1;
     this.#timeoutFactor = 1;
-    this.#ahead = 0;
     return reply;
   }
 

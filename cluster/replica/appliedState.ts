@@ -130,14 +130,19 @@ export class AppliedState<Machine extends RawStateMachine = RawStateMachine> {
     if (this.#lastApplied > 0) this.#snapshots.takeIfDue(this.#lastApplied, this.#machine);
   }
 
-  /** Shortens the log that the next start replays: see `SnapshotTaker.requestEarly`. Waits for at most `timeoutMs`. */
+  /**
+   * Shortens the log that the next start replays: see `SnapshotTaker.isEarlyDue`. After `timeoutMs`, a snapshot that has
+   * begun continues in the background, and one that has not is skipped.
+   */
   async snapshotEarly(timeoutMs: number): Promise<void> {
-    if (!this.isLoaded) return;
-    const { environment } = this.#config;
+    const [{ environment }, snapshots] = [this.#config, this.#snapshots];
     const deadline = environment.now() + timeoutMs;
-    this.#snapshots.requestEarly(this.#machine);
-    while (this.#snapshots.isBusy && environment.now() < deadline) {
-      if (!this.#isApplying) this.snapshotIfDue();
+    for (let hasBegun = false; environment.now() < deadline;) {
+      if (!snapshots.isTaking) {
+        if (hasBegun || !this.isLoaded || !snapshots.isEarlyDue(this.#machine)) return;
+        hasBegun = !this.#isApplying && !snapshots.isReading;
+        if (hasBegun) snapshots.takeEarly(this.#lastApplied, this.#machine);
+      }
       await delay(environment, snapshotPollMs);
     }
   }

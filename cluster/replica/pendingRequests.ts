@@ -62,13 +62,20 @@ export class PendingRequest<Reply = never> extends Link {
 export class PendingRequests {
   readonly #environment: Pick<Environment, "setTimer">;
   readonly #timeoutMs: number;
+  readonly #getLoading: () => string;
   readonly #head = new Link();
   #cancelSweep: Timer | null = null;
   #retries: (() => void)[] = [];
   #cancelRetries: Timer | null = null;
   #isStopped = false;
 
-  constructor(environment: Pick<Environment, "setTimer">, timeoutMs: number) {
+  /** @param getLoading returns `AppliedState.loading`. */
+  constructor(
+    environment: Pick<Environment, "setTimer">,
+    timeoutMs: number,
+    getLoading: () => string,
+  ) {
+    this.#getLoading = getLoading;
     this.#environment = environment;
     this.#timeoutMs = timeoutMs;
   }
@@ -123,9 +130,10 @@ export class PendingRequests {
   };
 
   #createTimeoutError(): RequestError {
-    const shortage = getShortage();
-    // Name the resource shortage, because a plain timeout would suggest that the cluster has lost its quorum.
+    const [shortage, loading] = [getShortage(), this.#getLoading()];
+    // Name a local cause, because a plain timeout would suggest that the cluster has lost its quorum.
     if (shortage !== undefined) return RequestError.of("unavailable", shortage);
+    if (loading !== "") return RequestError.of("unavailable", `the node is ${loading}`);
     const text = `the request timed out after ${this.#timeoutMs} ms (requestTimeoutMs); a write may still take effect`;
     return RequestError.of("timeout", text);
   }

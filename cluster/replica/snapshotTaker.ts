@@ -51,11 +51,18 @@ export function snapshotIsDue(
   return log.bytes >= Math.min(2 * stateBytes, deferredLogBytes);
 }
 
+interface LogSize {
+  readonly bytes: number;
+  readonly entries: number;
+}
+
 export interface SnapshotTakerConfig {
   readonly raft: Pick<Raft, "snapshot">;
   readonly options: ReplicaOptions;
   readonly log: Logger;
   readonly space: () => DiskSpace;
+  /** Returns the size of all entries that have not been compacted. */
+  readonly getStoredLog: () => LogSize;
   /** See `ReplicaServer.maySnapshot`. */
   readonly maySnapshot?: () => boolean;
 }
@@ -68,7 +75,6 @@ export class SnapshotTaker {
   #writeCount = 0;
   #isTaking = false;
   #isPostponed = false;
-  #isRequested = false;
   /** The most recently opened state snapshot, which either log compaction or a backup is reading. */
   #snapshot: RawSnapshot | null = null;
 
@@ -90,30 +96,36 @@ export class SnapshotTaker {
     return this.#snapshot?.isOpen === true;
   }
 
-  /** True while a snapshot is being written, or a requested one is about to be. */
-  get isBusy(): boolean {
-    return this.#isTaking || (this.#isRequested && !this.#isPostponed);
+  /** True while a snapshot is being written. */
+  get isTaking(): boolean {
+    return this.#isTaking;
   }
 
-  /** Makes the next snapshot due now, unless the log is short or snapshots are disabled. */
-  requestEarly(machine: RawStateMachine): void {
+  /** Whether a snapshot would shorten the next start. It is optional, so it must not bring the disk near its reserve. */
+  isEarlyDue(machine: RawStateMachine): boolean {
     const { snapshotLogBytes } = this.#config.options;
-    const usualBytes = Math.max(snapshotLogBytes, machine.getSnapshotBytes("full"));
-    this.#isRequested = snapshotLogBytes >= 0 && this.#since.bytes >= earlyShare * usualBytes;
+    const { freeBytes, resumeBytes } = this.#config.space();
+    const stateBytes = machine.getSnapshotBytes("full");
+    if (snapshotLogBytes < 0 || freeBytes < stateBytes + resumeBytes) return false;
+    return this.#since.bytes >= earlyShare * Math.max(snapshotLogBytes, stateBytes);
+  }
+
+  /** No other snapshot may be in progress. */
+  takeEarly(index: number, machine: RawStateMachine): void {
+    // The previous snapshot is recent, so a lagging follower may also need the entries before that one.
+    this.#take(index, machine, this.#config.getStoredLog());
   }
 
   takeIfDue(index: number, machine: RawStateMachine): void {
     const { options, space, maySnapshot } = this.#config;
     if (this.#isTaking) return;
-    if (!this.#isRequested && this.#since.bytes < options.snapshotLogBytes && !space().isLow)
-      return;
+    if (this.#since.bytes < options.snapshotLogBytes && !space().isLow) return;
     const stateBytes = machine.getSnapshotBytes("full");
-    const isPending = this.#isRequested || this.#isPostponed;
-    if (!isPending && !snapshotIsDue(this.#since, stateBytes, space(), options)) return;
+    if (!this.#isPostponed && !snapshotIsDue(this.#since, stateBytes, space(), options)) return;
     if (this.isReading && !this.#backupTakesTooLong(stateBytes)) return;
     this.#snapshot?.close();
     if (this.#hasCapacity(stateBytes) && maySnapshot?.() !== false)
-      this.#take(index, machine.snapshot("full"), stateBytes);
+      this.#take(index, machine, this.#since);
   }
 
   /**
@@ -136,16 +148,16 @@ export class SnapshotTaker {
     this.#since = { bytes: 0, entries: 0, writes: 0, snapshotBytes };
   }
 
-  /** Writes a snapshot to disk in the background. */
-  #take(index: number, snapshot: RawSnapshot, snapshotBytes: number): void {
+  /** Writes a snapshot to disk in the background, and keeps the end of the given part of the log. */
+  #take(index: number, machine: RawStateMachine, { bytes, entries }: LogSize): void {
     const { raft, log, options } = this.#config;
-    const { bytes, entries } = this.#since;
+    const snapshotBytes = machine.getSnapshotBytes("full");
+    const snapshot = machine.snapshot("full");
     // Limit the entries that are kept before the snapshot: they take disk space, and each startup verifies them.
     const maxTrailingBytes = Math.max(options.snapshotLogBytes / 2, snapshotBytes / 4);
     const fitting = Math.floor(entries * Math.min(1, maxTrailingBytes / bytes));
     const trailing = this.#config.space().isLow ? 0 : Math.min(options.trailingEntries, fitting);
     this.#isTaking = true;
-    this.#isRequested = false;
     this.#since = { bytes: 0, entries: 0, writes: 0, snapshotBytes };
     this.#snapshot = snapshot;
     raft

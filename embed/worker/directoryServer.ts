@@ -15,7 +15,7 @@ import { SplitBrainError } from "../../lib/splitBrainError.js";
 import { packageVersion } from "../../lib/version.js";
 import { firstMembers } from "../../raft/core/index.js";
 import { nodeFs } from "../../lib/files/nodeFs.js";
-import { performance, sleep } from "../../lib/timers.js";
+import { clearInterval, performance, setInterval, sleep } from "../../lib/timers.js";
 import type { ServerAddress } from "../../rpc/index.js";
 import { rpcDefaults } from "../../rpc/options.js";
 import { RpcProvider } from "../../rpc/rpcProvider.js";
@@ -38,6 +38,8 @@ export interface Reporter {
 type StartConfig = Pick<NodeConfig, "onWaiting" | "commitIndex">;
 
 const lockRetryMs = 100;
+/** As in Redis's `save 60`. It bounds the log that a start replays after a crash. */
+const earlySnapshotIntervalMs = 60_000;
 
 /** Locks a data directory, runs its `ClusterNode`, and serves the processes that have opened the directory. */
 export class DirectoryServer {
@@ -54,10 +56,9 @@ export class DirectoryServer {
   /** Guards `dataDir` itself. The persister guards the subdirectory of the node. */
   readonly #guard: DirectoryGuard;
   #reaper: LeaseReaper | undefined;
+  #snapshotTimer: NodeJS.Timeout | undefined;
   #hasFailed = false;
   #local: RpcProvider;
-  /** The number of connections from other processes. */
-  #attachedCount = 0;
 
   /** @throws ConfigError */
   constructor(options: WorkerOptions, embedded: EmbeddedApplication, reporter: Reporter) {
@@ -96,6 +97,8 @@ export class DirectoryServer {
       });
     });
     this.#service.setOpen(true);
+    const snapshot = (): void => void this.#snapshotEarly(earlySnapshotIntervalMs / 2);
+    this.#snapshotTimer = setInterval(snapshot, earlySnapshotIntervalMs);
   }
 
   /** Serves a connection from this process, or from one that has the token. */
@@ -107,18 +110,17 @@ export class DirectoryServer {
   }
 
   /** Does not wait for a start or a join in progress. Ending the thread interrupts it, which is as safe as a crash. */
-  async stop(): Promise<void> {
-    if (this.node !== undefined && this.#attachedCount > 0 && !this.#hasFailed)
-      await this.#embedded.prepareTakeover?.(this.node.server);
+  async stop(snapshotMs: number): Promise<void> {
+    clearInterval(this.#snapshotTimer);
+    await this.#snapshotEarly(snapshotMs);
     this.#service.setOpen(false);
     this.#guard.close();
     await this.#supervisor?.stop();
   }
 
-  #attach(socket: Socket): void {
-    this.#attachedCount++;
-    socket.once("close", () => this.#attachedCount--);
-    this.accept(socket);
+  async #snapshotEarly(timeoutMs: number): Promise<void> {
+    if (this.#embedded.snapshotsEarly && !this.#hasFailed)
+      await this.node?.server.state.snapshotEarly(timeoutMs);
   }
 
   #fail(error: Error): void {
@@ -146,7 +148,7 @@ export class DirectoryServer {
         return await ownDirectory(
           this.#options,
           this.#service.proof,
-          (it) => this.#attach(it),
+          (it) => this.accept(it),
           this.#reporter.log,
         );
       } catch (error) {
@@ -241,9 +243,13 @@ export class DirectoryServer {
     this.node = node;
     for (const service of node.server.services) this.#local.notifyService(service);
     const { raft } = node;
-    const { id, onSoftState } = raft;
+    const { id, onSoftState, onMembers } = raft;
     raft.onSoftState = (state) => {
       onSoftState(state);
+      this.#service.onChange();
+    };
+    raft.onMembers = () => {
+      onMembers();
       this.#service.onChange();
     };
     this.#service.onChange();

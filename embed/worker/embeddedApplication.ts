@@ -17,6 +17,6 @@ export interface EmbeddedApplication<
   readonly localUser?: Principal;
   /** For an application that has leases. */
   createReaper?(dataDir: string, server: Server): LeaseReaper;
-  /** Called before a graceful stop if other processes are attached. The node keeps serving them meanwhile. */
-  prepareTakeover?(server: Server): Promise<void>;
+  /** Whether to keep the log short with early snapshots. This suits only a state that serves calls during a snapshot. */
+  readonly snapshotsEarly?: boolean;
 }

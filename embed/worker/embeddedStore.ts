@@ -13,8 +13,6 @@ import { chooseCompatibility } from "../../kvserver/cpp/compatibility.js";
 const memoryShare = 1 / 4;
 const maxDefaultDataBytes = 1024 * MiB;
 const defaultHistoryBytes = 32 * MiB;
-/** How long a snapshot may delay a shutdown: half of the time after which `docker stop` kills the process. */
-const maxLastSnapshotMs = 5_000;
 
 /** Local connections act as `root`. That grants nothing new, because the application can read the data directory. */
 const localUser = new UserPrincipal("root");
@@ -23,8 +21,7 @@ export const embeddedStore: EmbeddedApplication<KvServer, Settings> = {
   application: kvApplication,
   localUser,
   createReaper: (dataDir, server) => new LeaseReaper(dataDir, server, localUser),
-  // Calls are served during a snapshot, but would have to wait while the next owner replays the log.
-  prepareTakeover: ({ state }) => state.snapshotEarly(maxLastSnapshotMs),
+  snapshotsEarly: true,
 
   readSettings(config) {
     const settings = readSettings(config);

@@ -4,7 +4,7 @@ import type { Applicant } from "../../cluster/node/applicant.js";
 import type { ClusterNode } from "../../cluster/node/clusterNode.js";
 import { getErrorMessage } from "../../lib/errors.js";
 import { getShortage, watchShortage } from "../../lib/shortage.js";
-import { performance } from "../../lib/timers.js";
+import { performance, sleep } from "../../lib/timers.js";
 import { LocalNode, MaintenanceMethods, mprpc } from "../../proto/index.js";
 import { MprpcController } from "../../rpc/mprpcController.js";
 import { getReason } from "../../rpc/status.js";
@@ -16,6 +16,8 @@ import { encodeError } from "../workerData.js";
 
 type NodeState = mprpc.embedded.v1.NodeState.$Properties;
 type MemberStatusRequest = mprpc.embedded.v1.MemberStatusRequest;
+
+const splitBrainPollMs = 100;
 
 /** Both are undefined while the node starts or restarts. */
 interface Phase {
@@ -92,6 +94,7 @@ export class LocalNodeService extends LocalNode {
       commit_index: raft?.consensus.log.commitHint?.index ?? 0,
       id: raft?.id ?? -1,
       leader: raft?.leaderId ?? null,
+      cluster_id: raft?.members.clusterId ?? "",
       members: { [ownId]: "", ...Object.fromEntries(members ?? []) },
       split_brain: server?.status.splitBrain ?? "",
       split_brain_count: this.#splitBrainCount,
@@ -106,8 +109,12 @@ export class LocalNodeService extends LocalNode {
   ): AsyncGenerator<NodeState> {
     while (!signal.aborted) {
       const sentCount = this.#changeCount;
-      yield this.Describe();
-      if (this.#changeCount === sentCount) await once(this.#events, "change", { signal });
+      const state = this.Describe();
+      yield state;
+      if (this.#changeCount !== sentCount) continue;
+      // No event marks the expiry of a split brain's evidence.
+      if (state.split_brain) await sleep(splitBrainPollMs, signal);
+      else await once(this.#events, "change", { signal });
     }
   }
 

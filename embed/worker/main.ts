@@ -46,10 +46,10 @@ class ThreadService extends WorkerThread {
     return this.#events;
   }
 
-  override Stop(): object {
+  override Stop({ snapshot_ms }: mprpc.embedded.v1.StopRequest): object {
     // Don't let a resource shortage block the shutdown indefinitely. Ending the thread is as safe as a crash.
     setInterval(() => getShortage() !== undefined && this.#finish(), maxStopAfterFailureMs);
-    this.#server?.stop().then(
+    this.#server?.stop(snapshot_ms).then(
       () => this.#finish(),
       (error: unknown) => this.#finish(error),
     );
@@ -68,7 +68,7 @@ class ThreadService extends WorkerThread {
     if (this.#failure !== undefined) return;
     this.#failure = cause;
     this.#log.error({ err: cause }, `the node has failed: ${cause.message}`);
-    this.Stop();
+    this.Stop({ snapshot_ms: 0 });
     setTimeout(() => this.#finish(), maxStopAfterFailureMs);
   }
 

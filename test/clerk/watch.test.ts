@@ -111,6 +111,17 @@ describe("a watch", () => {
       expect(await next).toEqual(["put a=2@3"]);
     }));
 
+  it("waits for a lagging node without a reset, even if it knows no other node", () =>
+    withStore(async ({ clerk, cluster, nodes }) => {
+      let attempts = 0;
+      nodes[0]!.onWatch = (request) =>
+        cluster.watch(++attempts < 4 ? { ...request, from: 100 } : request);
+      const events = clerk.watch("a");
+      await clerk.put("a", "1");
+      expect(await take(events, 1)).toEqual(["put a=1@2"]);
+      expect(attempts).toBe(4);
+    }));
+
   it("can start from a past revision, or with the existing keys", () =>
     withWatches(async ({ clerk }) => {
       for (const value of ["1", "2", "3"]) await clerk.put("a", value);

@@ -225,3 +225,12 @@ test("a replica is ready only once its state machine has applied the backlog", a
   await (await open(2, slow)).ready();
   expect(slow.value).toBe(20);
 });
+
+test("close waits for earlier proposals", async () => {
+  const dataDir = tempDir();
+  const { replica } = await start({ dataDir });
+  const proposals = Array.from({ length: 100 }, () => replica.propose(1));
+  await Promise.all([...proposals, replica.close()]);
+  const next = await start({ dataDir });
+  expect(await next.replica.propose(0)).toBe(100);
+});

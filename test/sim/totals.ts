@@ -10,6 +10,7 @@ export class Totals {
   #completed = 0;
   #committed = 0;
   #locked = 0;
+  #clerkMoves = 0;
   #events = 0;
   readonly #etcd = { etcdCalls: 0, forwarded: 0, reproposed: 0, resent: 0 };
   readonly #members = { changes: 0, removals: 0, jointCrashes: 0 };
@@ -26,6 +27,7 @@ export class Totals {
     this.#members.jointCrashes += run.members.jointCrashes;
     this.#operations += run.operations ?? 0;
     this.#completed += run.responded ?? 0;
+    this.#clerkMoves += run.clerkMoves ?? 0;
     this.#locked += run.locked ?? 0;
     for (const name of ["etcdCalls", "forwarded", "reproposed", "resent"] as const)
       this.#etcd[name] += run[name] ?? 0;
@@ -63,6 +65,7 @@ export class Totals {
       `etcd calls         ${etcdCalls} completed`,
       `forwarded writes   ${forwarded}, ${reproposed} proposed again in a later term, ${resent} in the same term`,
       `entries committed  ${this.#committed}`,
+      `moves of Clerks    ${this.#clerkMoves}`,
       `locks held         ${this.#locked}`,
       `member records     ${this.#members.changes} committed, ${this.#members.removals} members removed`,
       `joint crashes      ${this.#members.jointCrashes} leaders crashed during joint consensus`,

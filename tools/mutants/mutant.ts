@@ -24,6 +24,7 @@ export interface Mutant extends Edit {
     | "store"
     | "requests"
     | "attach"
+    | "fallback"
     | "holder"
     | "adapters"
     | "register"

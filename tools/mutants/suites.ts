@@ -73,6 +73,11 @@ const suites: Readonly<Record<Layer, Readonly<Record<SuiteName, readonly string[
     scenarios: ["test/embed/attach.slow.test.ts", "test/embed/root.slow.test.ts"],
     rules: ["test/embed/turn.test.ts"],
   },
+  fallback: {
+    seeds: [],
+    scenarios: ["test/sim/labs/kv/memberClerk.slow.test.ts"],
+    rules: ["test/embed/fallbackChannel.test.ts"],
+  },
   holder: { seeds: [], scenarios: [], rules: ["test/embed/leaseHolder.test.ts"] },
   adapters: { seeds: [], scenarios: [], rules: ["test/clerk/adapters/limits.test.ts"] },
   register: { seeds: [], scenarios: [], rules: ["test/clerk/recipes/register.slow.test.ts"] },

@@ -130,7 +130,7 @@ test("the start and the rebuild of an embedded node survive a shortage at its po
   const options: unknown = { dataDir, network: { address, peers }, secret, settings: {} };
   const owner = { log: silentLogger, onFailure: vi.fn<() => void>() };
   const instance = new DirectoryServer(options as WorkerOptions, embeddedStore, owner);
-  onTestFinished(() => instance.stop());
+  onTestFinished(() => instance.stop(0));
   const failed: number[] = [];
   failPorts(failOnce(failed));
   await instance.start(0, "", 0);

@@ -76,6 +76,7 @@ function appliedState(
     onProgress() {},
     onCheck() {},
     space: () => hasCapacity,
+    getStoredLog: () => ({ bytes: 1, entries: 1 }),
     clock: { reached() {} },
     ...overrides,
   });
@@ -159,6 +160,24 @@ describe("an early snapshot", () => {
     await state.apply(commands);
     await state.snapshotEarly(Infinity);
     expect(save).not.toHaveBeenCalled();
+  });
+
+  test("leaves no request behind if the disk has no space beside its reserve", async () => {
+    const save = vi.fn<typeof raft.snapshot>(raft.snapshot);
+    const log = { ...silentLogger, warn: vi.fn<() => void>() };
+    const space = { ...hasCapacity, freeBytes: 1e6, resumeBytes: 1e6 };
+    const state = appliedState({
+      options,
+      log,
+      raft: { ...raft, snapshot: save },
+      space: () => space,
+    });
+    await state.apply(commands);
+    await state.snapshotEarly(Infinity);
+    space.freeBytes = Infinity;
+    await state.apply([command(51, "a")]);
+    expect(save).not.toHaveBeenCalled();
+    expect(log.warn).not.toHaveBeenCalled();
   });
 
   test("waits for a backup, and does not abort it", async () => {

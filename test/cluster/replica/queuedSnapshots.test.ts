@@ -33,6 +33,7 @@ beforeEach(async () => {
     raft,
     options: kvDefaults,
     log: silentLogger,
+    getStoredLog: () => ({ bytes: 1, entries: 1 }),
     environment: realEnvironment,
     proposals: { take: () => undefined, applied() {}, installing() {} },
     factory: createKvFactory(),

@@ -43,6 +43,7 @@ test.each([
       },
       options: { ...kvDefaults, snapshotLogBytes: 512 * KiB },
       log: silentLogger,
+      getStoredLog: () => ({ bytes: 1, entries: 1 }),
       space: () => persister.space,
     });
 

@@ -77,7 +77,11 @@ class Node {
       },
     };
     const space = () => ({ ...disk, freeBytes: this.freeBytes, isLow: this.isLow });
-    const config = { raft, options: provided, log: silentLogger, space };
+    const getStoredLog = () => ({
+      bytes: Buffer.concat(this.log).length,
+      entries: this.log.length,
+    });
+    const config = { raft, options: provided, log: silentLogger, space, getStoredLog };
     this.#taker = new SnapshotTaker(config);
   }
 

@@ -56,6 +56,8 @@ export interface ClientTuning {
   readonly etcdClients: number;
   /** Number of clients that also use protocol v1: see `V1Client`. */
   readonly v1Clients: number;
+  /** Number of clients whose Clerk belongs to a member, as in an application: see `FallbackChannel`. */
+  readonly memberClerks: number;
   readonly maxThinkMs: number;
   readonly keys: number;
   readonly readChance: number;
@@ -117,6 +119,7 @@ export const plainClients: ClientTuning = {
   clients: 3,
   etcdClients: 0,
   v1Clients: 0,
+  memberClerks: 0,
   maxThinkMs: 200,
   keys: 3,
   readChance: 0.5,
@@ -145,7 +148,12 @@ export function drawTuning(prng: Prng): ServerTuning {
   const tuning = drawCluster(prng);
   return {
     ...tuning,
-    client: { ...tuning.client, etcdClients: prng.int(0, 2), v1Clients: prng.int(0, 2) },
+    client: {
+      ...tuning.client,
+      etcdClients: prng.int(0, 2),
+      v1Clients: prng.int(0, 2),
+      memberClerks: prng.pick([0, 0, 2]),
+    },
   };
 }
 
@@ -307,5 +315,6 @@ function drawClient(prng: Prng): ClientTuning {
     timeoutMs: prng.pick([500, 3_000]),
     etcdClients: 0,
     v1Clients: 0,
+    memberClerks: 0,
   };
 }

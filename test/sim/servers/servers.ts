@@ -118,16 +118,26 @@ export class Servers implements NodeKind<SimServer> {
     this.#context = context;
     const ids = Array.from({ length: tuning.nodes }, (_, id) => id);
     const first = firstMembers(ids.map((id) => ({ id, addresses: this.getAddresses(id) })));
+    // An embedded node never shares a cluster with C++ nodes or their formats.
+    const memberClerks =
+      this.#hasWatches && tuning.oldVersionNodes === 0 ? tuning.client.memberClerks : 0;
+    const listsAddresses = cluster.hasMemberChanges || memberClerks > 0;
     for (const id of ids)
-      nodes.push(
-        new SimServer(id, context, prng.fork(), cluster.hasMemberChanges ? first : undefined),
-      );
+      nodes.push(new SimServer(id, context, prng.fork(), listsAddresses ? first : undefined));
     this.clientEndpoints = Array.from(
       { length: tuning.client.clients },
       (_, at) => firstClient + at,
     );
     this.clients = this.clientEndpoints.map(
-      (endpoint) => new SimClient(endpoint, context, this.#recorder, prng.fork()),
+      (endpoint, at) =>
+        new SimClient(
+          endpoint,
+          context,
+          this.#recorder,
+          prng.fork(),
+          ordinaryUser,
+          at < memberClerks ? at : undefined,
+        ),
     );
     const etcdClients = this.#hasWatches ? tuning.client.etcdClients : 0;
     const createEtcdClient = (endpoint: number, user: string): EtcdClient =>
@@ -194,6 +204,7 @@ export class Servers implements NodeKind<SimServer> {
     return {
       operations: this.#recorder.operations().length,
       responded: this.clients.reduce((sum, { completed: responded }) => sum + responded, 0),
+      clerkMoves: this.clients.reduce((sum, { moves }) => sum + moves, 0),
       locked: this.#context.referee.acquisitions,
       etcdCalls: this.#etcd.reduce((sum, { client }) => sum + client.completed, 0),
       ...this.#context.calls.counts,

@@ -1,5 +1,7 @@
 import { Clerk, type ClerkSettings } from "../../../clerk/clerk.js";
-import { clerkLimits } from "../../../clerk/options.js";
+import { clerkDefaults, clerkLimits } from "../../../clerk/options.js";
+import { FallbackChannel } from "../../../embed/fallbackChannel.js";
+import { localAddress } from "../../../embed/localClerk.js";
 import { formatAddress } from "../../../lib/address.js";
 import type { ClerkEnvironment } from "../../../lib/environment.js";
 import { ClerkError } from "../../../clerk/clerkError.js";
@@ -100,6 +102,10 @@ export function getChannelOptions(
 export class SimClient {
   /** Number of operations that received a response. */
   completed = 0;
+  /** How often a member's Clerk has moved its calls to another node. */
+  moves = 0;
+  /** Set for a member's Clerk. */
+  fallback: FallbackChannel | undefined;
   readonly bursts: BurstWork;
   readonly #name: string;
   readonly #principal: UserPrincipal;
@@ -127,6 +133,7 @@ export class SimClient {
   /**
    * @param endpoint network endpoint; clients are numbered after the servers.
    * @param user the user that the client is logged in as.
+   * @param memberId the member whose Clerk this is, if any.
    */
   constructor(
     endpoint: number,
@@ -134,6 +141,7 @@ export class SimClient {
     recorder: HistoryRecorder,
     prng: Prng,
     user = ordinaryUser,
+    memberId?: number,
   ) {
     this.#name = user === ordinaryUser ? `c${endpoint}` : user;
     this.#principal = new UserPrincipal(user);
@@ -149,10 +157,11 @@ export class SimClient {
       },
     };
     const nodes = Array.from({ length: tuning.nodes }, (_, id) => ({ host: toHostName(id), port }));
-    this.#clerk = new Clerk(nodes, {
+    this.#clerk = new Clerk(memberId === undefined ? nodes : [localAddress], {
       timeoutMs: tuning.client.timeoutMs,
       environment: this.#environment(),
       ...(sockets === null ? this.#overMessages() : this.#overSockets()),
+      ...(memberId !== undefined && this.#asMember(memberId)),
     });
     this.#store = new StoreWork(this.#name, this.#clerk, prng, tuning.client.keys);
     this.bursts = new BurstWork(this.#name, this.#clerk, prng, this.#after);
@@ -202,8 +211,56 @@ export class SimClient {
     };
   }
 
+  /** Like a `LocalClerk`, except that the faults of the network also hit the connection to its own node. */
+  #asMember(memberId: number): ClerkSettings {
+    const { sockets, members, server, serverAt, invariants } = this.#context;
+    const { endpoint: from, run: inClient } = this.#process;
+    const client = { from, inClient, principal: this.#principal };
+    // A removal would close a real Clerk. This one has to complete the run, so another member adopts it.
+    const getOwn = (): SimServer =>
+      members().find(({ id }) => id === memberId) ?? members()[0] ?? server(0)!;
+    const route = {
+      get membership() {
+        const { id, addresses } = getOwn();
+        const peers = members().flatMap((it) => (it.id === id ? [] : it.addresses));
+        const clusterId = invariants.members.committed.clusterId!;
+        return { clusterId, id, address: addresses[0]!, peers };
+      },
+    };
+    const connect: ClerkSettings["connect"] = (_, rpc, login, endpoint) => {
+      const open = (getHost: () => string, credentials: typeof login): ServerChannel =>
+        sockets === null
+          ? new SimChannel(getChannelOptions(this.#context, client, () => serverAt(getHost())))
+          : new MprpcChannel({ ...rpc, credentials, addresses: () => [{ host: getHost(), port }] });
+      this.fallback = new FallbackChannel({
+        local: open(() => getOwn().host, login),
+        route,
+        connect: ({ host }, credentials) => open(() => host, credentials),
+        credentials: login,
+        environment: this.#environment(),
+        endpoint: {
+          get bytesInFlight() {
+            return endpoint.bytesInFlight;
+          },
+          abandon: (reason) => {
+            this.moves++;
+            endpoint.abandon(reason);
+          },
+        },
+      });
+      return this.#recorded(endpoint.address, this.fallback);
+    };
+    // Without sockets, only a short timeout detects a lost message.
+    return {
+      connect,
+      discover: false,
+      ...(sockets && { attemptTimeoutMs: clerkDefaults.timeoutMs }),
+    };
+  }
+
   /** Whether the Clerk knows an address of one of these members. */
   finds(ids: readonly number[]): boolean {
+    if (this.fallback !== undefined) return true;
     return this.#known.some((server) => ids.includes(server()?.id ?? -1));
   }
 

@@ -1,0 +1,272 @@
+import { getRemedy } from "../clerk/calls/outcome.js";
+import type { ClerkNode, Endpoint } from "../clerk/endpoint.js";
+import { fetchMembers } from "../clerk/login.js";
+import { isFromLeader, readMembers, type MemberList } from "../clerk/memberList.js";
+import { clerkDefaults } from "../clerk/options.js";
+import { RaftServerRpcUtil, type ServerChannel } from "../clerk/raftServerRpcUtil.js";
+import type { NodeReply } from "../clerk/serverNode.js";
+import { parseAddress } from "../lib/address.js";
+import { inBackground } from "../lib/background.js";
+import type { Environment, Timer } from "../lib/environment.js";
+import { ClusterMethods, LocalNodeMethods } from "../proto/index.js";
+import { Outcome } from "../proto/keyValue.js";
+import type { ChannelCredentials } from "../rpc/authentication.js";
+import type { MprpcController } from "../rpc/mprpcController.js";
+import { maxTransferMs } from "../rpc/options.js";
+import type { MethodDescriptor, StreamFlow, StreamSink } from "../rpc/service.js";
+import { RpcError, RpcStatus } from "../rpc/status.js";
+
+/** A node's place in its cluster, as that node itself has last reported it. */
+export interface Membership {
+  readonly clusterId: string;
+  readonly id: number;
+  readonly address: string;
+  /** The addresses of the other members. */
+  readonly peers: readonly string[];
+}
+
+export interface FallbackConfig {
+  readonly local: ServerChannel;
+  /** Without a membership, the calls stay at the local node. */
+  readonly route: { readonly membership: Membership | undefined };
+  readonly connect: (peer: ClerkNode, credentials: ChannelCredentials) => ServerChannel;
+  /** The Clerk's login, and the endpoint whose calls this channel carries. */
+  readonly credentials: ChannelCredentials;
+  readonly endpoint: Pick<Endpoint, "abandon" | "bytesInFlight">;
+  readonly environment: Environment;
+}
+
+/** Waits are measured in checks, not by the clock, so that a blocked application does not blame its node. */
+const checkIntervalMs = 50;
+/** It takes up to two checks to notice a waiting call, so a node that stalls for 500 ms fails its probe. */
+const maxProbeChecks = 8;
+/** The number of good probes in a row after which the calls return. It grows whenever they have to leave again soon. */
+const minGoodProbes = 20;
+const maxGoodProbes = 1_000;
+const relapseFactor = 4;
+const relapseMs = 60_000;
+
+/**
+ * Carries the calls of a member's Clerk to its own node, or to the leader while that node can't serve. The Clerk sees one
+ * address, as behind a load balancer, and recovers from a move as from a lost connection. See decision 15.
+ *
+ *     local node ── a call fails or waits, so does a probe, and another member responds as the leader ──► leader
+ *         ▲                                                                                                 │
+ *         └──────────── enough probes in a row are good, or that member no longer responds as the leader ───┘
+ */
+export class FallbackChannel implements ServerChannel {
+  onConnected = (): void => {};
+  readonly #config: FallbackConfig;
+  readonly #local: RaftServerRpcUtil;
+  /** By address. Empty while the local node serves. */
+  readonly #peers = new Map<string, RaftServerRpcUtil>();
+  #current: RaftServerRpcUtil;
+  /** The calls and streams that await their first response, oldest first. */
+  readonly #waiting = new Set<MprpcController>();
+  readonly #streams = new Set<MprpcController>();
+  /** For each node with a probe or a poll in flight, the `#checkCount` at which that was sent. */
+  readonly #askedAt = new Map<RaftServerRpcUtil, number>();
+  #checkCount = 0;
+  #timer: Timer | undefined;
+  #hasCallFailed = false;
+  /** The local node counts as serving while this is 0. */
+  #missingProbes = 0;
+  #requiredProbes = minGoodProbes;
+  #returnedAt = -Infinity;
+  #isClosed = false;
+
+  constructor(config: FallbackConfig) {
+    this.#config = config;
+    this.#current = this.#local = new RaftServerRpcUtil("", config.local);
+    config.local.onConnected = () => this.onConnected();
+  }
+
+  get protocolVersion(): 1 | 2 | undefined {
+    return this.#current.channel.protocolVersion;
+  }
+
+  /** Undefined while the calls go to the local node. */
+  get leaderAddress(): string | undefined {
+    return this.#current === this.#local ? undefined : this.#current.address;
+  }
+
+  callMethod<Req, Res>(
+    method: MethodDescriptor<Req, Res>,
+    controller: MprpcController,
+    request: Req,
+    done: (response: Res | null) => void,
+  ): void {
+    // No other member has this service, which `Clerk.status` uses.
+    if (method.serviceName === LocalNodeMethods.Describe.serviceName)
+      return this.#local.channel.callMethod(method, controller, request, done);
+    this.#onStart(controller);
+    this.#current.channel.callMethod(method, controller, request, (response) => {
+      this.#onEnd(controller, response);
+      done(response);
+    });
+  }
+
+  callStream<Req, Res>(
+    method: MethodDescriptor<Req, Res>,
+    controller: MprpcController,
+    request: Req,
+    sink: StreamSink<Res>,
+  ): StreamFlow {
+    this.#onStart(controller);
+    this.#streams.add(controller);
+    return this.#current.channel.callStream(method, controller, request, {
+      onMessage: (message, cost) => {
+        this.#waiting.delete(controller);
+        sink.onMessage(message, cost);
+      },
+      onEnd: () => {
+        this.#streams.delete(controller);
+        this.#onEnd(controller);
+        sink.onEnd();
+      },
+    });
+  }
+
+  close(): void {
+    this.#isClosed = true;
+    this.#timer?.();
+    this.#local.close();
+    this.#closePeers();
+  }
+
+  #onStart(controller: MprpcController): void {
+    this.#waiting.add(controller);
+    this.#scheduleCheck();
+  }
+
+  #onEnd(controller: MprpcController, response: unknown = null): void {
+    if (this.#waiting.delete(controller) && !isServed(response)) this.#hasCallFailed = true;
+  }
+
+  #scheduleCheck(): void {
+    if (this.#timer !== undefined || this.#isClosed) return;
+    const [oldest] = this.#waiting;
+    const check = (): void => {
+      this.#timer = undefined;
+      this.#checkCount++;
+      this.#check(oldest !== undefined && this.#waiting.has(oldest));
+      this.#hasCallFailed = false;
+      if (this.#waiting.size > 0 || this.#peers.size > 0) this.#scheduleCheck();
+    };
+    this.#timer = inBackground(() => this.#config.environment.setTimer(checkIntervalMs, check));
+    this.#timer.setRef?.(false);
+  }
+
+  /** @param hasCallWaited whether a call has been waiting since the previous check. */
+  #check(hasCallWaited: boolean): void {
+    const { membership } = this.#config.route;
+    if (membership === undefined) return this.#useLocalNode();
+    if (this.#isLate(this.#local)) this.#countProbe(false);
+    // A call in progress may be a large upload, which a return would start over.
+    if (this.#missingProbes === 0 && !hasCallWaited) this.#useLocalNode();
+    const isInDoubt = this.#missingProbes > 0 || this.#current !== this.#local;
+    const hasTrouble = hasCallWaited || this.#hasCallFailed;
+    if (hasTrouble || isInDoubt) this.#probe();
+    if (hasTrouble && isInDoubt)
+      for (const address of new Set([...membership.peers, ...this.#peers.keys()]))
+        this.#poll(this.#peers.get(address) ?? this.#connect(address));
+  }
+
+  #isLate(node: RaftServerRpcUtil): boolean {
+    return this.#checkCount - (this.#askedAt.get(node) ?? Infinity) >= maxProbeChecks;
+  }
+
+  /** A linearizable read of no keys completes only if the node has a leader, and has applied what that has committed. */
+  #probe(): void {
+    const local = this.#local;
+    if (this.#askedAt.has(local)) return;
+    this.#askedAt.set(local, this.#checkCount);
+    local.read({ anyNode: true }, clerkDefaults.timeoutMs, (reply, failure) => {
+      // A rejection, such as overload or a denied permission, is a response. Moving must not be a way around it.
+      const hasResponded = failure === null ? isServed(reply) : getRemedy(failure) !== "nextNode";
+      this.#countProbe(hasResponded && !this.#isLate(local));
+      this.#askedAt.delete(local);
+    });
+  }
+
+  #countProbe(isGood: boolean): void {
+    if (isGood) this.#missingProbes = Math.max(0, this.#missingProbes - 1);
+    else this.#missingProbes = this.#current === this.#local ? minGoodProbes : this.#requiredProbes;
+    this.#scheduleCheck();
+  }
+
+  /** Asks a peer whether it is the leader. */
+  #poll(peer: RaftServerRpcUtil): void {
+    if (this.#askedAt.has(peer)) return;
+    this.#askedAt.set(peer, this.#checkCount);
+    const queuedBytes = peer === this.#current ? this.#config.endpoint.bytesInFlight : 0;
+    const timeoutMs = clerkDefaults.attemptTimeoutMs + maxTransferMs(queuedBytes);
+    peer.call(ClusterMethods.ListMembers, {}, timeoutMs, (reply, failure) => {
+      const wasBlocked = failure?.status === RpcStatus.DEADLINE_EXCEEDED && !this.#isLate(peer);
+      this.#askedAt.delete(peer);
+      if (wasBlocked || this.#peers.get(peer.address) !== peer) return;
+      const list = reply && readMembers(reply);
+      if (list !== null && isFromLeader(list) && this.#isOwnCluster(list)) this.#useLeader(peer);
+      else if (peer === this.#current) this.#useLocalNode();
+    });
+  }
+
+  /** Each connection is checked before it carries a password or a call, because an address may change hands. */
+  #connect(address: string): RaftServerRpcUtil {
+    const { connect, credentials } = this.#config;
+    const channel = connect(parseAddress(address)!, {
+      authenticate: async (connection) => {
+        if (!this.#isOwnCluster(await fetchMembers(connection)))
+          throw new RpcError(RpcStatus.UNAVAILABLE, "this instance is not a member of its cluster");
+        await credentials.authenticate(connection);
+      },
+    });
+    const peer = new RaftServerRpcUtil(address, channel);
+    this.#peers.set(address, peer);
+    return peer;
+  }
+
+  /** The ID alone is not enough. A cloned directory has it too, but the original cluster lists that member at another address. */
+  #isOwnCluster({ clusterId, members }: MemberList): boolean {
+    const own = this.#config.route.membership;
+    if (own === undefined || clusterId !== own.clusterId) return false;
+    return members.some(({ id, addresses }) => id === own.id && addresses.includes(own.address));
+  }
+
+  #useLeader(leader: RaftServerRpcUtil): void {
+    if (this.#current === this.#local) {
+      if (this.#missingProbes === 0) return;
+      const isRelapse = this.#config.environment.now() - this.#returnedAt < relapseMs;
+      const raised = Math.min(relapseFactor * this.#requiredProbes, maxGoodProbes);
+      this.#missingProbes = this.#requiredProbes = isRelapse ? raised : minGoodProbes;
+    }
+    this.#moveTo(leader);
+  }
+
+  #useLocalNode(): void {
+    if (this.#current !== this.#local && this.#missingProbes === 0)
+      this.#returnedAt = this.#config.environment.now();
+    this.#moveTo(this.#local);
+    this.#closePeers();
+  }
+
+  /** Fails whatever is in flight. The Clerk retries each write under the same ID, and resumes each watch at its revision. */
+  #moveTo(node: RaftServerRpcUtil): void {
+    if (node === this.#current) return;
+    const inFlight = [...this.#waiting, ...this.#streams];
+    this.#current = node;
+    this.#waiting.clear();
+    this.#config.endpoint.abandon("no response");
+    for (const controller of inFlight) controller.startCancel();
+  }
+
+  #closePeers(): void {
+    for (const peer of this.#peers.values()) peer.close();
+    this.#peers.clear();
+  }
+}
+
+/** A node that is still loading can't forward a call, and responds with a redirect. */
+function isServed(response: unknown): boolean {
+  return response !== null && (response as Partial<NodeReply>).outcome !== Outcome.wrongLeader;
+}

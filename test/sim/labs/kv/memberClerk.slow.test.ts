@@ -1,0 +1,123 @@
+import { expect, test } from "vitest";
+import { MiB } from "../../../../lib/bytes.js";
+import { raftDefaults } from "../../../../raft/options.js";
+import type { ServerCluster } from "../../servers/servers.js";
+import { healthyDisk, plainClients } from "../../servers/serverTuning.js";
+import type { SimClient } from "../../servers/simClient.js";
+import type { SimServer } from "../../servers/simServer.js";
+import { createLinks, runScenario, waitForLeader } from "./helpers.js";
+
+/* Tests the Clerk of a follower with the real RPC layer and default timeouts. All times are simulated. */
+
+interface Scene {
+  readonly cluster: ServerCluster;
+  readonly own: SimServer;
+  readonly client: SimClient;
+}
+
+function run(scenario: (scene: Scene) => Promise<void>, links = createLinks(1_000, 0.2)) {
+  const tuning = { ...plainClients, clients: 3, memberClerks: 3, timeoutMs: 300_000 };
+  const options = { clients: 3, client: tuning, links, raft: raftDefaults, segmentBytes: 8 * MiB };
+  return runScenario(1, options, async (cluster, clients) => {
+    await cluster.sleep(20_000);
+    const leader = await waitForLeader(cluster);
+    const own = cluster.nodes.find((server) => server !== leader)!;
+    await clients[own.id]!.put("first", "");
+    await scenario({ cluster, own, client: clients[own.id]! });
+  });
+}
+
+/** Writes and reads for `durationMs`, and returns the longest time that such a pair took. */
+async function work({ cluster, client }: Scene, durationMs: number): Promise<number> {
+  const { clock } = cluster;
+  let slowestMs = 0;
+  for (const end = clock.now + durationMs; clock.now < end; await cluster.sleep(50)) {
+    const start = clock.now;
+    await client.put("key", `${start}`);
+    expect(await client.get("key")).toBe(`${start}`);
+    slowestMs = Math.max(slowestMs, clock.now - start);
+  }
+  return slowestMs;
+}
+
+type Action = (server: SimServer) => void;
+
+test.each<[string, Action, Action]>([
+  ["is down", (it) => it.holdDown(), (it) => it.letUp()],
+  ["is paused", (it) => it.pause(), (it) => it.resume()],
+])("calls move once while the node %s, and then return", (_, inject, heal) =>
+  run(async (scene) => {
+    inject(scene.own);
+    expect(await work(scene, 9_000)).toBeLessThan(1_000);
+    expect(scene.client.moves).toBe(1);
+    heal(scene.own);
+    expect(await work(scene, 20_000)).toBeLessThan(100);
+    expect(scene.client.moves).toBe(2);
+  }),
+);
+
+test("calls leave a node with a stuck disk, although it passes some probes until its window is full", () =>
+  run(async (scene) => {
+    scene.own.diskFaults.stall(30_000);
+    expect(await work(scene, 29_000)).toBeLessThan(1_000);
+    expect(scene.client.moves).toBeLessThanOrEqual(5);
+  }));
+
+test("calls follow the leadership, and return when no leader responds", () =>
+  run(async (scene) => {
+    const { cluster, own, client } = scene;
+    own.pause();
+    await work(scene, 2_000);
+    const leader = await waitForLeader(cluster);
+    const third = cluster.nodes.find((it) => it !== own && it !== leader)!;
+    leader.transfer(third.id);
+    expect(await work(scene, 2_000)).toBeLessThan(1_000);
+    leader.pause();
+    const write = client.put("key", "last");
+    await cluster.sleep(5_000);
+    expect(client.fallback!.leaderAddress).toBeUndefined();
+    leader.resume();
+    await write;
+  }));
+
+test("a node that keeps stalling is avoided for ever longer", () =>
+  run(async (scene) => {
+    const working = work(scene, 120_000);
+    for (let stalls = 0; stalls < 40; stalls++) {
+      scene.own.pause();
+      await scene.cluster.sleep(1_000);
+      scene.own.resume();
+      await scene.cluster.sleep(2_000);
+    }
+    expect(await working).toBeLessThan(1_000);
+    expect(scene.client.moves).toBeLessThan(10);
+  }));
+
+test.each([50, 300, 1_000])("syncs of up to %i ms don't keep the calls moving", (maxSyncMs) =>
+  run(async (scene) => {
+    for (const { diskFaults } of scene.cluster.nodes)
+      diskFaults.tuning = { ...healthyDisk, minSyncMs: 1, maxSyncMs, waitChance: 0 };
+    await work(scene, 60_000);
+    expect(scene.client.moves).toBeLessThanOrEqual(maxSyncMs < 500 ? 0 : 8);
+  }),
+);
+
+test.each([50, 120, 200])("a latency of %i ms does not keep the calls moving", (latencyMs) =>
+  run(
+    async (scene) => {
+      await work(scene, 100_000);
+      expect(scene.client.moves).toBeLessThan(10);
+    },
+    createLinks(100, latencyMs),
+  ),
+);
+
+test.each([10, 2])("large writes complete at %i Mbit/s, although they delay the probes", (mbits) =>
+  run(
+    async ({ client }) => {
+      for (const key of "ab") await client.put(key, "v".repeat(4e6));
+      expect(client.moves).toBeLessThanOrEqual(4);
+    },
+    createLinks(mbits, 1),
+  ),
+);
