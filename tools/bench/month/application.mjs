@@ -16,7 +16,7 @@ const node = await startNode({
   address: ADDRESS,
   peers: PEERS?.split(","),
   secret: KV_SECRET,
-  settings: { maxDataBytes: 64 * 2 ** 20 },
+  settings: { maxDataBytes: 128 * 2 ** 20 },
 });
 await node.ready();
 
@@ -71,12 +71,13 @@ app.get("/books", async (_, response) => {
   response.json({ orders: await readAll(orders), invoices: await readAll(invoices), dead });
 });
 
-app.post("/products/:chunks", async (request, response) => {
+app.post("/import/:kind/:chunks", async (request, response) => {
+  const records = clerk.namespace(`${request.params.kind}/`);
   for (let chunk = 0; chunk < Number(request.params.chunks); chunk++)
     await Promise.all(
-      Array.from({ length: 1_000 }, () => products.put(randomUUID(), "x".repeat(200))),
+      Array.from({ length: 1_000 }, () => records.put(randomUUID(), "x".repeat(200))),
     );
-  response.json(await products.count());
+  response.json(await records.count());
 });
 
 app.delete("/products", async (_, response) => {

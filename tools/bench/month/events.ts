@@ -41,7 +41,12 @@ async function deployWithOverlap(site: Site): Promise<Allowance> {
     // The takeover restarts the node. Two takeovers at once would leave the cluster without a quorum.
     await site.call("GET", "/ready", next);
   }
-  return {};
+  if (site.serving.size > 1) return {};
+  // A single instance has no other member to call while it loads the store.
+  return {
+    explainsFailure: ({ error }) => /^(TIMEOUT|UNREACHABLE)/.test(error!),
+    maySkipTicks: true,
+  };
 }
 
 async function deployByRestart(site: Site): Promise<Allowance> {
@@ -73,7 +78,7 @@ async function pause(site: Site): Promise<Allowance> {
 }
 
 async function importProducts(site: Site): Promise<Allowance> {
-  assert.equal(await site.call("POST", "/products/100"), 100_000);
+  assert.equal(await site.call("POST", "/import/product/100"), 100_000);
   return {};
 }
 
@@ -83,7 +88,7 @@ async function backUp(site: Site): Promise<Allowance> {
 }
 
 async function fillAndFree(site: Site): Promise<Allowance> {
-  await assert.rejects(site.call("POST", "/products/1000"), /STORE_FULL/);
+  await assert.rejects(site.call("POST", "/import/product/1000"), /STORE_FULL/);
   await sleep(fullMs);
   await site.call("DELETE", "/products");
   return { explainsFailure: ({ error }) => error!.startsWith("STORE_FULL") };

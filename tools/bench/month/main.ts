@@ -3,6 +3,7 @@ import assert from "node:assert/strict";
 import { rmSync, writeFileSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
 import { parseArgs } from "node:util";
+import { formatBytes } from "../../../lib/bytes.js";
 import { plotTimeline } from "../report/plots.js";
 import { retry } from "../support/processes.js";
 import { orUsage } from "../support/usage.js";
@@ -134,6 +135,8 @@ const site = new Site();
 console.log(`After a failure, the logs and the data remain in ${site.dir}.`);
 await site.install();
 await site.start(0);
+assert.equal(await site.call("POST", "/import/customer/200"), 200_000);
+setInterval(() => site.recordSnapshots(), 500).unref();
 
 const openedMs = Date.now();
 const traffic = new Traffic(site);
@@ -156,6 +159,8 @@ await Promise.all([...site.serving].map((instance) => site.retire(instance)));
 
 writeFileSync(options.plot, plot());
 const problems = [...checkRequests(), ...checkJobs(books), ...checkTicks()];
+const snapshotBytes = [...site.snapshots.values()].reduce((sum, bytes) => sum + bytes, 0);
+console.log(`${site.snapshots.size} snapshots, with ${formatBytes(snapshotBytes)} in total`);
 for (const problem of problems) console.error(problem);
 console.log(
   `${traffic.exchanges.length} requests, ${Object.keys(books.invoices).length} jobs, ${site.ticksMs.length} ticks: ${problems.length} problems`,

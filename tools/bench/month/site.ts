@@ -38,6 +38,8 @@ export class Site {
   readonly serving = new Set<Instance>();
   /** The scheduled time of each completed run of the cron job. */
   readonly ticksMs: number[] = [];
+  /** The size of each snapshot that a node has had, by path. */
+  readonly snapshots = new Map<string, number>();
   readonly #children: ChildProcess[] = [];
   readonly #stopping = new Set<ChildProcess>();
   readonly #secret = randomBytes(32).toString("hex");
@@ -62,6 +64,15 @@ export class Site {
 
   async run(program: string, ...args: string[]): Promise<void> {
     await execute(program, args, { cwd: this.dir });
+  }
+
+  recordSnapshots(): void {
+    const machines = list(this.dir, /^\d+$/);
+    const nodes = machines.flatMap((it) => list(path.join(it, "shared"), /^node\d+$/));
+    for (const file of nodes.flatMap((it) => list(it, /^snapshot-[\da-f]+-[\da-f]+$/))) {
+      const status = fs.statSync(file, { throwIfNoEntry: false });
+      if (status !== undefined && !this.snapshots.has(file)) this.snapshots.set(file, status.size);
+    }
   }
 
   /** Returns the next instance in round-robin order, if any is serving. */
@@ -134,4 +145,9 @@ export class Site {
     this.#peers = (await freePorts(clusterSize)).map((port) => `${host}:${port}`);
     await Promise.all(this.#peers.map((_, machine) => this.start(machine)));
   }
+}
+
+function list(directory: string, pattern: RegExp): string[] {
+  const names = fs.readdirSync(directory).filter((name) => pattern.test(name));
+  return names.map((name) => path.join(directory, name));
 }

@@ -192,7 +192,7 @@ function describeSkippedStores(row: Row): string {
 
 /** Returns the contents of the page and its plots, by file name. */
 export function renderReport({ date, setup, sections }: Results): Record<string, string> {
-  const { single, application, etcd, clerk, rpc, failover, recipes, startup, large } =
+  const { single, application, etcd, clerk, rpc, failover, recipes, startup, aged, large } =
     sections as Record<Section, Row[]>;
   const { plan, versions } = setup;
   const etcdName = `etcd ${versions["etcd"]}`;
@@ -248,6 +248,7 @@ export function renderReport({ date, setup, sections }: Results): Record<string,
       memoryMiB: "Resident memory per idle node, MiB",
       cpuPercent: "CPU per idle node, % of a core",
     }),
+    agedTable: formatFigureTable(aged[0]!, { restartMs: "Restart of an aged store, ms" }),
     largeTable: formatFigureTable(large[0]!, {
       keysPerSecond: "Keys written per second",
       written: "Bytes written to disk per byte of data",

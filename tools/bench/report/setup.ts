@@ -13,6 +13,7 @@ export const sections = [
   "failover",
   "recipes",
   "startup",
+  "aged",
   "large",
 ] as const;
 export type Section = (typeof sections)[number];
@@ -56,14 +57,14 @@ function readPackageVersion(dir: string): string {
 /** Returns the versions of the programs that the sections need, or throws an error that says how to get them. */
 function readVersions(selected: readonly Section[]): Record<string, string> {
   const versions: Record<string, string> = { "Node.js": process.versions.node };
-  if (selected.some((section) => !["single", "rpc", "recipes"].includes(section))) {
+  if (selected.some((section) => !["single", "rpc", "recipes", "aged"].includes(section))) {
     const etcd = /Version: (\S+)/.exec(readOutput("etcd", "--version", getEtcd))![1]!;
     if (etcd.localeCompare("3.7", "en", { numeric: true }) < 0)
       throw new Error(`etcd on PATH is version ${etcd}, but 3.7 or later is required. ${getEtcd}`);
     readOutput("benchmark", "--help", getEtcd);
     versions["etcd"] = etcd;
   }
-  if (selected.some((section) => ["application", "clerk", "recipes"].includes(section)))
+  if (selected.some((section) => ["application", "clerk", "recipes", "aged"].includes(section)))
     versions["Redis"] = /v=(\S+)/.exec(
       readOutput("redis-server", "--version", "Install Redis."),
     )![1]!;

@@ -39,9 +39,9 @@ interface Started {
   readonly baseBytes: number;
 }
 
-const createDir = (): Promise<string> => mkdtemp(path.join(tmpdir(), "startup-"));
+export const createDir = (): Promise<string> => mkdtemp(path.join(tmpdir(), "startup-"));
 
-async function startApplication(options: StartNodeOptions): Promise<Started> {
+export async function startApplication(options: StartNodeOptions): Promise<Started> {
   const program = new URL("startupApplication.js", import.meta.url);
   // Node.js would parse these certificates before it runs any program.
   const { NODE_EXTRA_CA_CERTS: _, ...env } = process.env;

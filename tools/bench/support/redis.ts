@@ -1,3 +1,4 @@
+import type { ChildProcess } from "node:child_process";
 import { once } from "node:events";
 import { mkdtemp } from "node:fs/promises";
 import { connect, type Socket } from "node:net";
@@ -7,25 +8,21 @@ import { freePorts } from "../../../lib/freePorts.js";
 import type { KvClient } from "./load.js";
 import { retry, startProcess } from "./processes.js";
 
-/** Starts a Redis server that syncs every write before it replies. It is an asynchronous replica of `primary`, if given. */
-export async function startRedis(primary?: {
-  port: number;
-}): Promise<{ pid: number; port: number }> {
+/** With these flags, Redis syncs every write before it replies. */
+export const syncFlags = ["--appendonly", "yes", "--appendfsync", "always", "--save", ""];
+
+/** Starts a Redis server. It is an asynchronous replica of `primary`, if given. */
+export async function startRedis(
+  primary?: { port: number },
+  flags = syncFlags,
+): Promise<{ child: ChildProcess; pid: number; port: number }> {
   const dir = await mkdtemp(path.join(tmpdir(), "redis-"));
   const port = (await freePorts(1))[0]!;
-  const flags = {
-    port,
-    bind: "127.0.0.1",
-    dir,
-    appendonly: "yes",
-    appendfsync: "always",
-    save: "",
-  };
-  const args = Object.entries(flags).flatMap(([name, value]) => [`--${name}`, `${value}`]);
+  const args = ["--port", `${port}`, "--bind", "127.0.0.1", "--dir", dir, ...flags];
   if (primary !== undefined) args.push("--replicaof", "127.0.0.1", `${primary.port}`);
   const child = startProcess(["redis-server", ...args]);
   await (await retry(() => RedisClient.open(port))).close();
-  return { pid: child.pid!, port };
+  return { child, pid: child.pid!, port };
 }
 
 interface Waiting {
