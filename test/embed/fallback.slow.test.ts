@@ -23,6 +23,8 @@ async function startCluster(first: Partial<StartNodeOptions> = {}, rest = first)
 
 const isLocal = ({ clerk }: EmbeddedNode): boolean =>
   !getInternals(clerk).calls.view.current.name.includes("in its place");
+const block = () => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 600);
+const run = (...args: string[]) => execute(process.execPath, ["dist/cli/main.js", ...args]);
 const briefly = { timeoutMs: 3_000 };
 
 test("writes, reads, a lock and a watch continue through a pause and a crash of the owner", async () => {
@@ -87,7 +89,6 @@ test("an application that blocks its event loop opens no connection", async () =
   await eventually("the local route", async () => isLocal(node));
   const sockets = vi.spyOn(tls.TLSSocket.prototype, "connect");
   onTestFinished(() => sockets.mockRestore());
-  const block = () => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 600);
   const timer = setInterval(block, 1);
   try {
     for (const key of "abcd") await node.clerk.put(key, "v");
@@ -121,7 +122,6 @@ test("a member that is removed after a move closes its Clerk", async () => {
 
 test("a Clerk does not move to a cluster that was restored at its peers' addresses", async () => {
   const { plans, node, others, pause } = await startCluster();
-  const run = (...args: string[]) => execute(process.execPath, ["dist/cli/main.js", ...args]);
   const backup = `${plans[0]!.dataDir}.backup`;
   await run("backup", backup, "-f", plans[0]!.dataDir);
   pause();

@@ -35,7 +35,8 @@ test("each close leaves a snapshot, and keeps the log that a lagging follower wo
 test("a store takes a snapshot within about a minute after the writes have stopped", async () => {
   const node = await start({ dataDir: tempDir() });
   await age(node);
-  await eventually("a snapshot", async () => (await getStatus(node)).snapshotIndex > 0, 200_000);
+  const getIndex = async () => (await getStatus(node)).snapshotIndex;
+  await expect.poll(getIndex, { interval: 1_000, timeout: 200_000 }).toBeGreaterThan(0);
 });
 
 test("close stores the results of the jobs and the cron run that finish meanwhile", async () => {
