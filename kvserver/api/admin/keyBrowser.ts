@@ -23,6 +23,7 @@ import { type EncodedResult, type EntryFormat, type Store, type StoreReply } fro
 import { nativeWatchOptions, type EncodedReply } from "../../watch/events.js";
 import { HttpError } from "../../../rpc/http/httpError.js";
 import {
+  keyDelimiters,
   maxListed,
   type KeyEntry,
   type KeyPage,
@@ -48,7 +49,7 @@ const valueBytesShown = 64 * KiB;
 const oldValueBytesShown = 16 * KiB;
 const maxHistoryMs = 5_000;
 const maxHistoryAttempts = 8;
-const separator = "/".charCodeAt(0);
+const delimiters = [...Buffer.from(keyDelimiters.join(""))];
 
 interface ListedKey {
   readonly key: Uint8Array;
@@ -57,7 +58,7 @@ interface ListedKey {
   readonly bytes: number;
 }
 
-/** Lists one level of the key hierarchy under `prefix`, with "/" as the delimiter. */
+/** Lists one level of the key hierarchy under `prefix`. */
 export async function listKeys(
   store: Store,
   caller: StoreCaller,
@@ -158,6 +159,12 @@ function sumBytes(keys: readonly ListedKey[]): number {
   return keys.reduce((sum, { bytes }) => sum + bytes, 0);
 }
 
+/** Returns the position after the first delimiter from `start` on, or 0 if there is none. */
+function findSegmentEnd(key: Uint8Array, start: number): number {
+  const found = delimiters.map((byte) => key.indexOf(byte, start)).filter((at) => at >= 0);
+  return found.length === 0 ? 0 : Math.min(...found) + 1;
+}
+
 /** Groups keys by their next path segment. Returns the key to continue from, or null at the end. */
 function addEntries(
   entries: KeyEntry[],
@@ -168,7 +175,7 @@ function addEntries(
   for (let at = 0; at < found.length;) {
     const { key, revision, bytes } = found[at]!;
     if (entries.length === maxEntries) return key;
-    const path = Buffer.from(key.subarray(0, key.indexOf(separator, prefixBytes) + 1));
+    const path = Buffer.from(key.subarray(0, findSegmentEnd(key, prefixBytes)));
     const first = at++;
     if (path.length === 0) {
       const name = toDisplayText(key);
@@ -289,7 +296,7 @@ function splitPrefix(prefix: Uint8Array): NamedPrefix[] {
   const segments: NamedPrefix[] = [];
   for (let start = 0, end = 0; start < prefix.length; start = end) {
     const isLast = segments.length === maxBreadcrumbs - 1;
-    end = (isLast ? 0 : prefix.indexOf(separator, start) + 1) || prefix.length;
+    end = (isLast ? 0 : findSegmentEnd(prefix, start)) || prefix.length;
     const name = toDisplayText(prefix.subarray(start, end));
     segments.push({ name, prefixBase64: toBase64(prefix.subarray(0, end)) });
   }

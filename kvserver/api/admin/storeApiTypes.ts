@@ -33,7 +33,10 @@ export type KeyEntry =
   /** `bytes` is the size of the key and its value. */
   | { kind: "key"; name: string; keyBase64: string; revision: number; bytes: number };
 
-/** One level of the key hierarchy, with `/` as the delimiter. */
+/** Each of these ends a level of the key hierarchy. They are the conventions of etcd and of Redis. */
+export const keyDelimiters = ["/", ":"];
+
+/** One level of the key hierarchy. */
 export interface KeyPage {
   prefix: string;
   /** The segments of `prefix`, each with the prefix that ends with it. */

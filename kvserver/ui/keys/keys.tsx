@@ -1,4 +1,9 @@
-import type { KeyEntry, KeyPage, NamedPrefix } from "../../api/admin/storeApiTypes.js";
+import {
+  keyDelimiters,
+  type KeyEntry,
+  type KeyPage,
+  type NamedPrefix,
+} from "../../api/admin/storeApiTypes.js";
 import { bytes, counted } from "../format.js";
 import { usePolled } from "../api.js";
 import { Icon } from "../icon.js";
@@ -68,7 +73,8 @@ interface EntriesProps {
 
 function Entries({ page, place, selected }: EntriesProps) {
   const { entries, resume } = useSizes(page.entries);
-  const parent = page.prefix.slice(0, page.prefix.lastIndexOf("/") + 1);
+  const lastDelimiter = Math.max(...keyDelimiters.map((it) => page.prefix.lastIndexOf(it)));
+  const parent = page.prefix.slice(0, lastDelimiter + 1);
   const totalBytes = entries.reduce((sum, entry) => sum + entry.bytes, 0);
   const linkFor = (entry: KeyEntry): string =>
     entry.kind === "prefix"

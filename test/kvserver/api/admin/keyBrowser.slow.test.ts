@@ -194,3 +194,18 @@ it("serves keys and their history without a leader", async () => {
   expect((await json<KeyPage>("/api/keys")).entries).toMatchObject([{ name: "x" }]);
   expect((await json<KeyView>(path)).history).toHaveLength(2);
 });
+
+it("groups keys at both colons and slashes", async () => {
+  const { cluster, json, put } = await start();
+  onTestFinished(() => cluster.close());
+  await put([...numbered("cart:", 300), "page:/a/1", "page:/b", "session/a:1"]);
+  expect((await json<KeyPage>("/api/keys")).entries).toMatchObject([
+    { name: "cart:", keys: 300, bytes: 4_500 },
+    { name: "page:", keys: 2 },
+    { name: "session/", keys: 1 },
+  ]);
+  expect(await json<KeyPage>(`/api/keys?prefix=${base64("session/a:")}`)).toMatchObject({
+    breadcrumbs: [{ name: "session/" }, { name: "a:" }],
+    entries: [{ kind: "key", name: "session/a:1" }],
+  });
+});
