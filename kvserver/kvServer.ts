@@ -102,7 +102,8 @@ export class KvServer extends ReplicaServer<KvStateMachine, KvOptions> implement
     const node = { raft, environment, options, state };
     const { recovered } = persister;
     const mayHaveUsers = raft.knownVersion >= nativeVersion;
-    const storageQuota = (this.storageQuota = new StorageQuota(node));
+    const { isEmbedded = false } = config;
+    const storageQuota = (this.storageQuota = new StorageQuota({ ...node, isEmbedded }));
     this.compactor = new Compactor({ ...node, clock, requests, proposals, storageQuota });
     this.#measureMemory = config.measureMemory ?? (() => unlimitedMemory);
     this.#log = guardLogger(config.log);

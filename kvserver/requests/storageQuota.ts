@@ -17,6 +17,7 @@ export interface StorageQuotaConfig extends Pick<
   "raft" | "environment" | "state"
 > {
   readonly options: Pick<KvOptions, "maxDataBytes">;
+  readonly isEmbedded: boolean;
 }
 
 type Disk = Pick<ReplicaParts["persister"], "space" | "logBytes">;
@@ -38,6 +39,12 @@ const minHeadroomBytes = 128 * MiB;
 const maxHeadroomBytes = 512 * MiB;
 /** The capacity is never below this. If other processes have used up the memory, limiting so small a store would not help. */
 const minCapacityBytes = 8 * MiB;
+/**
+ * An embedded node may always use this fraction of its memory, up to this size. Otherwise a memory leak in one instance of
+ * the application would stop the writes of all of them.
+ */
+const embeddedFloorShare = 1 / 8;
+const maxEmbeddedFloorBytes = 128 * MiB;
 /**
  * The fraction of the disk that the store's data may fill. The disk holds the last snapshot, the log since then, and
  * the next snapshot, and each may be as large as the store.
@@ -115,8 +122,11 @@ export class StorageQuota {
     this.#peakBytes = isCritical ? usedBytes : Math.max(this.#peakBytes, usedBytes);
     if (availableBytes > 2 * headroomBytes) return Infinity;
     const fittingBytes = Math.floor(this.#peakBytes + availableBytes - headroomBytes);
+    const floorBytes = this.#config.isEmbedded
+      ? Math.min(Math.floor(totalBytes * embeddedFloorShare), maxEmbeddedFloorBytes)
+      : 0;
     // Compaction can't free pinned history, so subtract it: only rejecting writes stops it from growing.
-    return Math.max(1, Math.max(minCapacityBytes, fittingBytes) - data.pinnedBytes);
+    return Math.max(1, Math.max(minCapacityBytes, floorBytes, fittingBytes) - data.pinnedBytes);
   }
 
   /** Returns how large data and history may grow while the log can still be compacted, or Infinity if that is far off. */

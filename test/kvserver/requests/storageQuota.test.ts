@@ -1,5 +1,6 @@
 import { afterAll, beforeAll, expect, test } from "vitest";
-import { noBytes } from "../../../lib/bytes.js";
+import { StorageQuota, type StorageQuotaConfig } from "../../../kvserver/requests/storageQuota.js";
+import { MiB, noBytes } from "../../../lib/bytes.js";
 import {
   endOfKeys,
   OperationKind,
@@ -55,4 +56,22 @@ test("every leader enforces the smallest limit of all nodes, and deletes and lea
     await write(put("0", 10_001));
     await cluster.changeLeader();
   }
+});
+
+test.each([
+  { isEmbedded: false, totalMiB: 1_024, pinnedMiB: 0, quotaMiB: 8 },
+  { isEmbedded: true, totalMiB: 512, pinnedMiB: 0, quotaMiB: 64 },
+  { isEmbedded: true, totalMiB: 8_192, pinnedMiB: 0, quotaMiB: 128 },
+  { isEmbedded: true, totalMiB: 512, pinnedMiB: 10, quotaMiB: 54 },
+])("low memory lowers the quota only to its floor: %j", (row) => {
+  const data = { historyBytes: 0, pinnedBytes: row.pinnedMiB * MiB };
+  const quota = new StorageQuota({
+    isEmbedded: row.isEmbedded,
+    options: { maxDataBytes: 256 * MiB },
+    raft: { id: 0, leaderId: 0 },
+    environment: { now: () => 0 },
+    state: { machine: { data, dataBytes: 12 * MiB } },
+  } as StorageQuotaConfig);
+  quota.check({ totalBytes: row.totalMiB * MiB, availableBytes: 20 * MiB });
+  expect(quota.maxBytes).toBe(row.quotaMiB * MiB);
 });
