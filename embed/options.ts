@@ -59,7 +59,10 @@ export interface EmbedOptions<Settings = Record<string, string | number | boolea
    * 100 unless `minElectionTimeoutMs` is set, `maxConnections` is 1024, and `maxDataBytes` is a quarter of the memory, up to 1 GiB.
    */
   readonly settings?: Overrides<Settings> | undefined;
-  /** Receives the node's log, including the audit log: a pino logger, or `console`. Default: no output. */
+  /**
+   * Receives the node's log, including the audit log: a pino logger, or `console`. Default: no output, except for a process
+   * warning about a problem that has lasted for a minute, such as a dead member or a store that is nearly full.
+   */
   readonly log?: Logger | undefined;
   /** Aborting it closes the node. If the node is still starting, the promise rejects with the signal's reason. */
   readonly signal?: AbortSignal | undefined;

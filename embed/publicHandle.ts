@@ -160,7 +160,8 @@ export class PublicHandle extends EventEmitter<NodeEvents> {
 
   /**
    * Returns the node's metrics in the Prometheus text format, to append to the application's own: all names begin with
-   * `mprpc_`. A client, and a node without a cluster, report only `mprpc_has_leader`.
+   * `mprpc_`. A client, and a node without a cluster, report only `mprpc_has_leader`. The node may first poll its peers,
+   * which takes a few seconds if one of them hangs.
    * @throws ClerkError as for `status`.
    */
   metrics(): Promise<string> {

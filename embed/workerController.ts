@@ -6,6 +6,7 @@ import { codedError, getErrorCode, getErrorMessage } from "../lib/errors.js";
 import { findShortage } from "../lib/shortage.js";
 import { mprpc, WorkerThread_Stub } from "../proto/index.js";
 import type { MprpcChannel } from "../rpc/mprpcChannel.js";
+import { warningLogger } from "./findingWarnings.js";
 import { createPortSocket, openSingleChannel, unrefForever } from "./portSocket.js";
 import { spawnWorker } from "./spawnWorker.js";
 import { decodeError, type WorkerData } from "./workerData.js";
@@ -28,7 +29,7 @@ export class WorkerController {
       throw toStartError(error);
     }
     this.#worker.unref();
-    this.#log = guardLogger(log);
+    this.#log = guardLogger(log ?? warningLogger);
     this.channel = openSingleChannel(() => unrefForever(createPortSocket(port1)));
     this.#stub = new WorkerThread_Stub(this.channel);
   }

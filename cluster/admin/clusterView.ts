@@ -3,6 +3,8 @@ import type { StatusDetail } from "../accessPolicy.js";
 import { redactStatus } from "../status/maintenanceService.js";
 import type { Latency, Point, Stage, StageName } from "./apiTypes.js";
 import { diagnose, type Verdict } from "./diagnosis/diagnosis.js";
+import { FindingLog } from "./findingLog.js";
+import type { Logger } from "../../lib/logger.js";
 import type { LoadMeter } from "../status/loadMeter.js";
 import { findLeader, observe, type Observation, type ObserverConfig } from "./observer.js";
 import { Timeline } from "./timeline.js";
@@ -13,18 +15,21 @@ export interface ClusterViewConfig {
   readonly replica: ObserverConfig;
   readonly meter: LoadMeter;
   readonly clusterName: string;
-  /** Without an admin port, nothing reads the view, so only the meter is updated. */
+  /** Without an admin port, only the log and the metrics use the view, so it polls rarely and keeps no history. */
   readonly isServed: boolean;
+  readonly log: Logger;
 }
 
 const periodMs = 5_000;
 /** Polling interval while the admin UI is open or a finding is critical. */
 const livePeriodMs = 1_000;
+/** Polling interval without an admin port. */
+const idlePeriodMs = 30_000;
 const maxPoints = (15 * 60_000) / periodMs;
 const stageNames: readonly StageName[] = ["queue", "disk", "network", "apply"];
 const zeroLatency: Latency = { p50Ms: 0, p99Ms: 0 };
 
-/** This node's view of the cluster, refreshed by polling all nodes every few seconds. */
+/** This node's view of the cluster, refreshed by polling all nodes. */
 export class ClusterView {
   readonly config: ClusterViewConfig;
   readonly timeline = new Timeline();
@@ -32,15 +37,19 @@ export class ClusterView {
   /** Samples of the last 15 minutes, oldest first. */
   readonly points: Point[] = [];
   readonly #listeners = new Set<() => void>();
+  readonly #findingLog: FindingLog;
   #latest: Observation = { atMs: 0, nodes: [] };
   #measuredMs = 0;
   #timer: NodeJS.Timeout | undefined;
-  #isPolling = false;
+  #polling: Promise<Verdict | undefined> | undefined;
+  #polledMs = -Infinity;
+  #idleTicks = 0;
   #isStopped = false;
 
   constructor(config: ClusterViewConfig) {
     this.config = config;
-    void this.#poll();
+    this.#findingLog = new FindingLog(config.log);
+    void this.#tick();
   }
 
   /** Returns the last poll, as a client with this level of detail would have seen it. */
@@ -60,7 +69,7 @@ export class ClusterView {
   /** Calls `listener` after each poll. Returns a function that unsubscribes. */
   subscribe(listener: () => void): () => void {
     this.#listeners.add(listener);
-    if (this.#listeners.size === 1 && !this.#isPolling) this.#schedulePoll(0);
+    if (this.#listeners.size === 1 && !this.#polling) this.#scheduleTick(0);
     return () => void this.#listeners.delete(listener);
   }
 
@@ -70,31 +79,49 @@ export class ClusterView {
     this.#listeners.clear();
   }
 
-  #schedulePoll(ms: number): void {
-    clearTimeout(this.#timer);
-    if (!this.#isStopped) this.#timer = setTimeout(() => void this.#poll(), ms).unref();
+  /** Polls now, unless the last poll is recent. Takes a few seconds if a peer is silent, and never rejects. */
+  async refresh(): Promise<void> {
+    const maxAgeMs = this.config.isServed ? idlePeriodMs : livePeriodMs;
+    if (performance.now() - this.#polledMs > maxAgeMs) await this.#poll();
   }
 
-  async #poll(): Promise<void> {
-    this.#isPolling = true;
+  #scheduleTick(ms: number): void {
+    clearTimeout(this.#timer);
+    if (!this.#isStopped) this.#timer = setTimeout(() => void this.#tick(), ms).unref();
+  }
+
+  async #tick(): Promise<void> {
     const startedMs = performance.now();
     const isPeriodOver = startedMs - this.#measuredMs >= periodMs - livePeriodMs / 2;
     if (isPeriodOver) {
       this.#measuredMs = startedMs;
       this.config.meter.advance();
     }
-    if (!this.config.isServed) return this.#schedulePoll(periodMs);
-    const latest = await observe(this.config.replica);
-    this.#isPolling = false;
-    if (this.#isStopped) return;
-    this.#latest = latest;
-    const verdict = this.verdict("full");
-    this.timeline.compare(latest, this.config.replica.raft.committedMembers, verdict);
-    this.trends.record(latest);
+    if (!this.config.isServed) {
+      if (++this.#idleTicks % (idlePeriodMs / periodMs) === 0) await this.#poll();
+      return this.#scheduleTick(periodMs);
+    }
+    const verdict = await this.#poll();
+    if (verdict === undefined) return;
+    this.timeline.compare(this.#latest, this.config.replica.raft.committedMembers, verdict);
+    this.trends.record(this.#latest);
     if (isPeriodOver) this.#addPoint();
     for (const listener of this.#listeners) listener();
     const isUrgent = this.#listeners.size > 0 || verdict.severity === "critical";
-    this.#schedulePoll(isUrgent ? livePeriodMs : periodMs);
+    this.#scheduleTick(isUrgent ? livePeriodMs : periodMs);
+  }
+
+  /** Concurrent calls share one poll. Resolves to undefined if the node has stopped, which makes its peers look silent. */
+  #poll(): Promise<Verdict | undefined> {
+    return (this.#polling ??= observe(this.config.replica).then((latest) => {
+      this.#polling = undefined;
+      if (this.#isStopped) return undefined;
+      this.#latest = latest;
+      this.#polledMs = performance.now();
+      const verdict = this.verdict("full");
+      this.#findingLog.record(verdict.findings, this.#polledMs);
+      return verdict;
+    }));
   }
 
   #addPoint(): void {

@@ -56,6 +56,7 @@ export class Metrics {
       this.#processMetrics = new Registry();
       collectDefaultMetrics({ register: this.#processMetrics });
     }
+    await this.#config.view.refresh();
     const registry = new Registry();
     // prom-client uses only `name` and `get()` of a registered metric.
     for (const family of this.#collect())
@@ -174,8 +175,9 @@ export class Metrics {
     ];
   }
 
-  /** Metrics derived from the diagnosis, which the admin UI and `mprpc-raft doctor` also show. */
+  /** Metrics derived from the diagnosis, which the admin UI and `mprpc-raft doctor` also show. There are none without a poll. */
   #clusterMetrics(): MetricFamily[] {
+    if (this.#config.view.getLatest("full").nodes.length === 0) return [];
     const { findings, faultTolerance } = this.#config.view.verdict("full");
     return [
       gauge("mprpc_voters", "Number of voting members.", [

@@ -58,7 +58,7 @@ export class NodeAdmin {
   #server: GrpcServer | null = null;
 
   constructor(config: NodeAdminConfig) {
-    const { raft, replica, extension } = config;
+    const { raft, replica, extension, log } = config;
     const { access } = replica;
     const getActivity = (): Activity => replica.getActivity();
     const getIndexes = () => ({
@@ -69,7 +69,7 @@ export class NodeAdmin {
     replica.maintenance.load = () => meter.report;
     this.#config = config;
     const { clusterName = "", adminPort } = config.options;
-    this.view = new ClusterView({ replica, meter, clusterName, isServed: adminPort !== 0 });
+    this.view = new ClusterView({ replica, meter, clusterName, isServed: adminPort !== 0, log });
     this.metrics = new Metrics({
       ...config,
       view: this.view,

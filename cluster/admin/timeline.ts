@@ -2,6 +2,7 @@ import type { NodeStatus } from "../../proto/nodeStatus.js";
 import type { Members } from "../../raft/core/index.js";
 import type { TimelineEvent } from "./apiTypes.js";
 import type { Verdict } from "./diagnosis/diagnosis.js";
+import { getFindingKey } from "./findingLog.js";
 import { findLeader, type Observation } from "./observer.js";
 import { dateNow } from "../../lib/timers.js";
 
@@ -40,10 +41,7 @@ export class Timeline {
     }
     this.#compareLeader(nodes, atMs);
     this.#compareMembers(members, atMs);
-    this.#compareFindings(
-      new Map(findings.map(({ id, node, what }) => [`${id} ${node ?? ""}`, what])),
-      atMs,
-    );
+    this.#compareFindings(new Map(findings.map((it) => [getFindingKey(it), it.what])), atMs);
   }
 
   /** Debounces findings: one is recorded as raised or resolved only after two consecutive observations agree. */

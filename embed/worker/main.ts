@@ -1,11 +1,12 @@
 /** The entry point of the worker thread. The build compiles it into strings: see spawnWorker.ts. */
 import { PassThrough } from "node:stream";
 import { parentPort, workerData, type MessagePort } from "node:worker_threads";
-import { silentLogger, type Logger } from "../../lib/logger.js";
+import type { Logger } from "../../lib/logger.js";
 import { getShortage } from "../../lib/shortage.js";
 import { setInterval, setTimeout } from "../../lib/timers.js";
 import { mprpc, WorkerThread } from "../../proto/index.js";
 import { RpcProvider } from "../../rpc/rpcProvider.js";
+import { selectWarnings } from "../findingWarnings.js";
 import { createPortSocket, threadRpcOptions } from "../portSocket.js";
 import { encodeError, toJson, type WorkerData } from "../workerData.js";
 import type { EmbeddedApplication } from "./embeddedApplication.js";
@@ -33,9 +34,8 @@ class ThreadService extends WorkerThread {
     this.#data = data;
     this.#embedded = embedded;
     const at = (level: keyof Logger) => this.#writeLog.bind(this, level);
-    this.#log = data.hasLogger
-      ? { debug: at("debug"), info: at("info"), warn: at("warn"), error: at("error") }
-      : silentLogger;
+    const log = { debug: at("debug"), info: at("info"), warn: at("warn"), error: at("error") };
+    this.#log = data.hasLogger ? log : selectWarnings(log);
   }
 
   override Run(): AsyncIterable<ThreadEvent> {

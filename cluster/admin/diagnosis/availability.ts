@@ -204,6 +204,7 @@ function describeSilentNode(
       isEmbedded
         ? `If the instance is permanently lost, start one at the same address with an empty dataDir, or run "npx mprpc-raft member remove ${node}"`
         : 'If only its data is lost, see "npx mprpc-raft docs cluster rebuilding-a-node". If the machine is permanently lost, replace the node (see "npx mprpc-raft docs members replacing-a-node")',
+      `If a new member has already taken its place, run "npx mprpc-raft member remove ${node}": until then, it counts as a failed member`,
     );
   return { ...down, remedy: steps.join(". ") };
 }
