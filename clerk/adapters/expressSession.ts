@@ -3,9 +3,11 @@
  * @module
  */
 
+import { isDeepStrictEqual } from "node:util";
 import session, { type SessionData } from "express-session";
-import { type CallOptions, type Clerk, type Key, type Namespace } from "../index.js";
+import { type CallOptions, type Clerk, type Key, type KeyValue, type Namespace } from "../index.js";
 import { checkOptions, checkInteger } from "../clerkError.js";
+import { scan } from "../scan.js";
 import type { OptionNames } from "../../lib/optionNames.js";
 import { nextTick, performance } from "../../lib/timers.js";
 import { toLimits } from "./timeout.js";
@@ -30,6 +32,11 @@ type Sessions = Record<string, SessionData>;
 
 const optionNames: OptionNames<ClerkStoreOptions> = { prefix: true, timeoutMs: true, ttlMs: true };
 const dayMs = 24 * 60 * 60 * 1000;
+/** `touch` skips an extension that is below both this share of the TTL and this time. */
+const maxSkippedShare = 0.01;
+const maxSkippedMs = 60_000;
+/** express-session recomputes `originalMaxAge` from two readings of the clock, so it drifts by the time between them. */
+const maxDriftMs = 100;
 
 /**
  * A store for [express-session](https://github.com/expressjs/session) that lets several web servers share their
@@ -85,7 +92,10 @@ export class ClerkStore extends session.Store {
     );
   }
 
-  /** Updates only the cookie, which preserves session data saved by concurrent requests. */
+  /**
+   * Updates only the cookie, which preserves session data saved by concurrent requests. Writes nothing if that would only
+   * extend the session, by less than both 1% of its TTL and a minute. An idle session may end that much early.
+   */
   override touch(id: string, data: SessionData, done?: Callback): void {
     const ttlMs = this.#getTtlMs(data);
     if (ttlMs <= 0) this.destroy(id, done);
@@ -107,7 +117,7 @@ export class ClerkStore extends session.Store {
     toCallback(this.#sessions.count(undefined, this.#limits), done);
   }
 
-  /** Loads all sessions into memory, keyed by session ID. */
+  /** Loads all sessions into memory, keyed by session ID. `timeoutMs` applies to each page. */
   override all(done: (error: unknown, sessions?: Sessions) => void): void {
     toCallback(this.#readAll(), done);
   }
@@ -115,7 +125,7 @@ export class ClerkStore extends session.Store {
   async #renew(id: string, { cookie }: SessionData, ttlMs: number): Promise<void> {
     const deadline = performance.now() + this.#limits.timeoutMs!;
     const entry = await this.#sessions.getEntry(id, this.#limits);
-    if (entry === undefined) return;
+    if (entry === undefined || isMinorExtension(entry, cookie, ttlMs)) return;
     // A conflict needs no retry: the outcome is the same as if the concurrent write had overwritten this one.
     await this.#sessions
       .transaction()
@@ -126,9 +136,10 @@ export class ClerkStore extends session.Store {
 
   /** Skips malformed sessions. Only `get` reports an error for them. */
   async #readAll(): Promise<Sessions> {
-    const entries = await this.#sessions.list(undefined, this.#limits).toArray();
-    const live = entries.filter((entry) => !entry.error && this.#getTtlMs(entry.value) > 0);
-    return Object.fromEntries(live.map(({ key, value }) => [key, value]));
+    const live = new Map<string, SessionData>();
+    for await (const entry of scan(this.#sessions, { prefix: "" }, this.#limits))
+      if (!entry.error && this.#getTtlMs(entry.value) > 0) live.set(entry.key, entry.value);
+    return Object.fromEntries(live);
   }
 
   /** Remaining TTL in ms; zero or negative once the cookie has expired, even if the key still exists. */
@@ -138,6 +149,28 @@ export class ClerkStore extends session.Store {
     // oxlint-disable-next-line no-restricted-properties -- The middleware has computed `expires` with the global `Date`.
     return expires ? new Date(expires).getTime() - Date.now() : this.#ttlMs;
   }
+}
+
+function isMinorExtension(
+  entry: KeyValue<SessionData>,
+  cookie: SessionData["cookie"],
+  ttlMs: number,
+): boolean {
+  const [stored, next] = [splitCookie(entry.value?.cookie), splitCookie(cookie)];
+  if (entry.ttlMs === undefined || !isDeepStrictEqual(stored.attributes, next.attributes))
+    return false;
+  if (Math.abs(next.maxAgeMs - stored.maxAgeMs) > maxDriftMs) return false;
+  const hasExpiry = stored.expiresMs > 0 || next.expiresMs > 0;
+  const extensionMs = hasExpiry ? next.expiresMs - stored.expiresMs : ttlMs - entry.ttlMs;
+  return extensionMs >= 0 && extensionMs < Math.min(maxSkippedShare * ttlMs, maxSkippedMs);
+}
+
+/** Uses the JSON form, in which cookies are stored. A missing time becomes 0. */
+function splitCookie(cookie: SessionData["cookie"] | undefined) {
+  const { expires, originalMaxAge, ...attributes } = JSON.parse(
+    JSON.stringify(cookie ?? {}),
+  ) as SessionData["cookie"];
+  return { expiresMs: new Date(expires ?? 0).getTime(), maxAgeMs: originalMaxAge ?? 0, attributes };
 }
 
 /** Calls `done` outside the promise chain, so that an exception it throws is not swallowed. */

@@ -1,7 +1,8 @@
 import { createServer, type Server } from "node:http";
 import { promisify } from "node:util";
 import session, { Cookie, type SessionData } from "express-session";
-import { afterAll, beforeAll, expect, test } from "vitest";
+import { afterAll, beforeAll, expect, test, vi } from "vitest";
+import { getInternals } from "../../../clerk/clerk.js";
 import { ClerkStore } from "../../../clerk/adapters/expressSession.js";
 import { startTestCluster, type TestCluster } from "../../../embed/testing/index.js";
 import { eventually } from "../../support/eventually.js";
@@ -159,3 +160,50 @@ test("sessions can be regenerated and destroyed by requests", async () => {
 async function listen(server: Server): Promise<string> {
   return `http://127.0.0.1:${await listenOnLoopback(server)}`;
 }
+
+test.each([
+  ["skips a small extension", hourMs, 30_000, {}, 1],
+  ["ignores the drift of originalMaxAge", hourMs, 30_000, { originalMaxAge: hourMs - 2 }, 1],
+  ["writes an extension of over 1%", hourMs, 40_000, {}, 2],
+  ["writes an extension of a minute", 24 * hourMs, 60_000, {}, 2],
+  ["writes an earlier expiry", hourMs, -1, {}, 2],
+  ["writes a new maxAge", hourMs, 5_000, { originalMaxAge: hourMs + 5_000 }, 2],
+  ["writes a new attribute", hourMs, 0, { secure: true }, 2],
+  ["writes the removal of the expiry", hourMs, 0, { expires: null }, 2],
+])("touch %s", async (id, originalMaxAge, extensionMs, change, version) => {
+  const store = storeOf("skip/");
+  const endMs = Date.now() + originalMaxAge;
+  await store.set!(id, { cookie: { originalMaxAge, expires: new Date(endMs) } });
+  await store.touch!(id, {
+    cookie: { originalMaxAge, expires: new Date(endMs + extensionMs), ...change },
+  });
+  expect(await cluster.clerk().getEntry(`skip/${id}`)).toMatchObject({ version });
+});
+
+test.each([
+  [hourMs - 1_000, 1],
+  [hourMs - 40_000, 2],
+  [2 * hourMs, 2],
+  [undefined, 2],
+])("without an expiry, touch compares the key's remaining TTL of %s ms", async (ttlMs, version) => {
+  const sessions = cluster.clerk().json("left/");
+  await sessions.put(`${ttlMs}`, dataOf("Ada"), { ttlMs });
+  await storeOf("left/").touch!(`${ttlMs}`, dataOf("Ada"));
+  expect(await sessions.getEntry(`${ttlMs}`)).toMatchObject({ version });
+});
+
+test("all survives a compaction between its pages", async () => {
+  const [clerk, writer] = [cluster.clerk(), cluster.clerk()];
+  await putMany(writer, "paged/", 3_000);
+  const { calls } = getInternals(clerk);
+  const read = calls.read.bind(calls);
+  const reads = vi.spyOn(calls, "read").mockImplementationOnce(async (...request) => {
+    const reply = await read(...request);
+    for (const value of "ab") await writer.put("other", value);
+    await writer.setRetention({ maxBytes: 1 });
+    return reply;
+  });
+  const store = new ClerkStore(clerk, { prefix: "paged/", timeoutMs: Infinity });
+  expect(Object.keys((await promisify(store.all.bind(store))())!)).toHaveLength(3_000);
+  expect(reads.mock.settledResults[1]).toMatchObject({ value: { code: "COMPACTED" } });
+});

@@ -16,8 +16,8 @@ import { listChanges, readSetup, sections, type Results, type Section } from "./
 const help = `usage: npm run bench -- report [options]
 
 Measures the current commit, and rewrites docs/evidence/performance.md, its plots and
-performance.json. Takes up to 35 minutes, and needs an otherwise idle Linux machine with
-etcd 3.7 or later, etcd's benchmark program and redis-server on PATH.
+performance.json. Takes up to 40 minutes, and needs an otherwise idle Linux machine with
+etcd 3.7 or later, etcd's benchmark program, redis-server and wrk on PATH.
 
 Two stores are skipped if they are unavailable. node:sqlite needs Node.js 22.13 or later,
 and Deno KV needs: ${installDenoKv}

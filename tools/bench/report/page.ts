@@ -192,7 +192,7 @@ function describeSkippedStores(row: Row): string {
 
 /** Returns the contents of the page and its plots, by file name. */
 export function renderReport({ date, setup, sections }: Results): Record<string, string> {
-  const { single, application, etcd, clerk, rpc, failover, recipes, startup, aged, large } =
+  const { single, application, pages, etcd, clerk, rpc, failover, recipes, startup, aged, large } =
     sections as Record<Section, Row[]>;
   const { plan, versions } = setup;
   const etcdName = `etcd ${versions["etcd"]}`;
@@ -225,6 +225,8 @@ export function renderReport({ date, setup, sections }: Results): Record<string,
     applicationRates: formatApplicationTable(application, "perSecond"),
     applicationCpu: formatApplicationTable(application, "cpuUs"),
     applicationRoundTrips: formatApplicationTable(application, "roundTrips"),
+    pagesSummary: summarizeLoad(pages, ours, ["Redis", "Redis with syncs"]),
+    pagesTable: formatApplicationTable(pages, "perSecond"),
     etcdSummary: summarizeEtcd(etcd),
     etcdTable: formatEtcdTable(etcd),
     etcdErrors: describeErrors(etcd),

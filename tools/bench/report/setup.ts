@@ -7,6 +7,7 @@ import type { Plan, Row } from "../support/results.js";
 export const sections = [
   "single",
   "application",
+  "pages",
   "etcd",
   "clerk",
   "rpc",
@@ -57,18 +58,26 @@ function readPackageVersion(dir: string): string {
 /** Returns the versions of the programs that the sections need, or throws an error that says how to get them. */
 function readVersions(selected: readonly Section[]): Record<string, string> {
   const versions: Record<string, string> = { "Node.js": process.versions.node };
-  if (selected.some((section) => !["single", "rpc", "recipes", "aged"].includes(section))) {
+  if (
+    selected.some((section) => !["single", "rpc", "recipes", "aged", "pages"].includes(section))
+  ) {
     const etcd = /Version: (\S+)/.exec(readOutput("etcd", "--version", getEtcd))![1]!;
     if (etcd.localeCompare("3.7", "en", { numeric: true }) < 0)
       throw new Error(`etcd on PATH is version ${etcd}, but 3.7 or later is required. ${getEtcd}`);
     readOutput("benchmark", "--help", getEtcd);
     versions["etcd"] = etcd;
   }
-  if (selected.some((section) => ["application", "clerk", "recipes", "aged"].includes(section)))
+  if (
+    selected.some((section) =>
+      ["application", "clerk", "recipes", "aged", "pages"].includes(section),
+    )
+  )
     versions["Redis"] = /v=(\S+)/.exec(
       readOutput("redis-server", "--version", "Install Redis."),
     )![1]!;
-  for (const name of ["@grpc/grpc-js", "@connectrpc/connect-node", "bullmq", "etcd3", "ioredis"])
+  if (selected.includes("pages")) readOutput("wrk", "--version", "Install wrk.");
+  const clients = ["bullmq", "connect-redis", "etcd3", "ioredis", "rate-limit-redis"];
+  for (const name of ["@grpc/grpc-js", "@connectrpc/connect-node", ...clients])
     versions[name.split("/").at(-1)!] = readPackageVersion(`node_modules/${name}`);
   if (process.versions["sqlite"] !== undefined) versions["SQLite"] = process.versions["sqlite"];
   if (existsSync(denoKvDir)) versions["@deno/kv"] = readPackageVersion(denoKvDir);
