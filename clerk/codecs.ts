@@ -1,6 +1,7 @@
 import { isDeepStrictEqual } from "node:util";
 import { isMap, isPromise, isSet } from "node:util/types";
 import { isUtf8 } from "node:buffer";
+import { getErrorMessage } from "../lib/errors.js";
 import { invalidArgument } from "./clerkError.js";
 
 /** Converts between application values and the bytes that are stored. */
@@ -66,21 +67,41 @@ export function json<In, Out = In>(schema?: Schema<In, Out>): ValueCodec<In, Out
       const input = stringify(value);
       if (!schema) return input;
       // The schema gets the JSON form, as it will for a reader: a Date, for example, has become a string.
-      const parsed = parse(input);
+      const form: unknown = JSON.parse(input);
+      const mayBeLossy = input.includes("null");
+      const parsed = validate(schema, mayBeLossy ? restoreNulled(form, value) : form);
       try {
         const stored = stringify(parsed);
-        if (stored === input || isSameJson(stored, stringify(parse(stored)))) return stored;
+        if ((stored === input && !mayBeLossy) || isSameJson(stored, stringify(parse(stored))))
+          return stored;
       } catch (cause) {
-        throw new TypeError(unstableText, { cause });
+        throw new TypeError(`${unstableText} (${getErrorMessage(cause)}). ${unstableAdvice}`, {
+          cause,
+        });
       }
-      throw new TypeError(unstableText);
+      throw new TypeError(`${unstableText}. ${unstableAdvice}`);
     },
     decode: (value) => parse(text.decode(value)),
   };
 }
 
-const unstableText =
-  "the schema's result would not read back unchanged: move its transform to a codec (withCodec), or for a job, to the handler";
+const unstableText = "the schema's result would not read back unchanged";
+const unstableAdvice =
+  "Check its defaults, and move any transform to a codec (withCodec), or for a job, to the handler";
+
+/** Puts back what JSON has turned into null, such as NaN or an invalid date. A schema would coerce that null to 0 or 1970. */
+function restoreNulled(form: unknown, original: unknown): unknown {
+  if (form === null) return original;
+  if (typeof form !== "object") return form;
+  const { toJSON } = original as { toJSON?: unknown };
+  const source = (typeof toJSON === "function" ? toJSON.call(original) : original) as Record<
+    string,
+    unknown
+  >;
+  const fields = form as Record<string, unknown>;
+  for (const key of Object.keys(fields)) fields[key] = restoreNulled(fields[key], source[key]);
+  return form;
+}
 
 function stringify(value: unknown): string {
   const encoded = JSON.stringify(value) as string | undefined;
