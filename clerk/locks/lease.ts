@@ -57,12 +57,15 @@ export interface Lease {
    * case the keys are deleted when the TTL elapses. Idempotent.
    */
   revoke(): Promise<void>;
+  /** If a renewal is due, waits for it, for the loss of the lease, or for `signal`. Supports one caller at a time. @internal */
+  awaitDueRenewal(signal: AbortSignal): Promise<void>;
 }
 
 /** The subset of `Leases` that a lease depends on. */
 export interface LeaseKeeper {
   /** Expires the lease if its deadline has passed. */
   checkExpiry(lease: ManagedLease): void;
+  awaitDueRenewal(lease: ManagedLease, signal: AbortSignal): Promise<void>;
   /** Revokes the lease in the cluster, which deletes its keys. */
   revoke(lease: ManagedLease): Promise<void>;
 }
@@ -74,6 +77,9 @@ export class ManagedLease implements Lease, AbortListener {
   /** Time until which the lease is guaranteed to be alive. */
   expiresAt = Infinity;
   renewAt = Infinity;
+  /** When the next renewal is due. Unlike `renewAt`, it advances only when one has succeeded. */
+  dueAt = Infinity;
+  onRenewed: (() => void) | undefined;
   /** Whether the lease is kept after `expiresAt`. */
   outlastsOutages = false;
   /** When the latest successful grant or renewal was sent. */
@@ -109,6 +115,10 @@ export class ManagedLease implements Lease, AbortListener {
   get signal(): AbortSignal {
     this.#keeper.checkExpiry(this);
     return this.#controller.signal;
+  }
+
+  awaitDueRenewal(signal: AbortSignal): Promise<void> {
+    return this.#keeper.awaitDueRenewal(this, signal);
   }
 
   /** Detaches the caller's abort signal, which applies only during acquisition. */

@@ -1,3 +1,4 @@
+import { anyAborted } from "../../lib/abortListeners.js";
 import { maxTimerMs, settleWithin, type Timer } from "../../lib/environment.js";
 import { OperationKind, Outcome, type KeepAliveReply, type KvReply } from "../../proto/keyValue.js";
 import { replicated } from "../../proto/limits.js";
@@ -150,6 +151,16 @@ export class LeaseManager implements LeaseKeeper {
     );
   }
 
+  async awaitDueRenewal(lease: ManagedLease, signal: AbortSignal): Promise<void> {
+    const { environment } = this.#calls;
+    const calledAt = environment.now();
+    // The first reply may belong to a renewal from before the event loop was blocked, which is already outdated.
+    while (lease.dueAt <= calledAt && !signal.aborted && !lease.signal.aborted) {
+      const renewed = new Promise<void>((resolve) => (lease.onRenewed = resolve));
+      await settleWithin(environment, maxTimerMs, [renewed], anyAborted(signal, lease.signal));
+    }
+  }
+
   /** A restore rolls back the keys of every lease and may reinstate earlier lock holders, so no lease survives it. */
   onRestore(): void {
     const reason = createLeaseError("the cluster was restored from a backup");
@@ -195,7 +206,8 @@ export class LeaseManager implements LeaseKeeper {
     if (sentAt < lease.renewedAt) return;
     lease.renewedAt = sentAt;
     lease.expiresAt = sentAt + certainMs;
-    lease.renewAt = sentAt + certainMs / 3;
+    lease.renewAt = lease.dueAt = sentAt + certainMs / 3;
+    lease.onRenewed?.();
     this.#wakeAt(lease.renewAt);
     this.checkExpiry(lease);
   }

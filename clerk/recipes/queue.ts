@@ -45,7 +45,10 @@ export interface EnqueueOptions {
    * Default: a new, unique ID.
    */
   readonly id?: string | undefined;
-  /** The job does not start before this many milliseconds have passed. Default: 0. */
+  /**
+   * The job does not start before this many milliseconds have passed. A fraction is rounded up, and a negative number counts
+   * as 0. NaN and Infinity are rejected. Default: 0.
+   */
   readonly delayMs?: number | undefined;
 }
 
@@ -131,7 +134,8 @@ export class Queue<In = unknown, Out = In> {
     options: EnqueueOptions = {},
   ): Steps {
     checkOptions("enqueueIn", options, { id: true, delayMs: true });
-    const { id = createId(), delayMs = 0 } = options;
+    const { id = createId(), delayMs: givenMs = 0 } = options;
+    const delayMs = typeof givenMs === "number" ? Math.max(0, Math.ceil(givenMs)) : givenMs;
     checkId(id);
     checkInteger(delayMs, 0, "delayMs");
     const [key, text] = [prefixes.messages + id, this.#encode(message)];

@@ -16,6 +16,8 @@ export interface RunReport {
   readonly hasStalled: boolean;
   /** Whether the run was aborted because the worker has stopped or lost its lease. */
   readonly wasInterrupted: boolean;
+  /** Whether the process had an uncaught exception during the run, which the job may have caused. */
+  readonly isSuspect: boolean;
   /** Whether a full store has rejected a `job.commit`. */
   readonly lackedSpace: boolean;
 }
@@ -35,12 +37,13 @@ type Limits = Readonly<Record<"maxAttempts" | "maxLosses", number>>;
 export function decideFate(report: RunReport, counts: Counts, limits: Limits): Fate {
   const { outcome } = report;
   if (outcome.status === "returned") return "finished";
-  if (outcome.status === "abandoned") return "returned";
+  const ifCutOff = report.isSuspect ? "lost" : "returned";
+  if (outcome.status === "abandoned") return ifCutOff;
   if (outcome.status === "threw") {
     if (isUnrecoverable(outcome.error)) return "dead";
     // Otherwise, a job that blocks the event loop of the only worker would be retried forever.
     if (report.hasStalled) return "lost";
-    if (report.wasInterrupted) return "returned";
+    if (report.wasInterrupted) return ifCutOff;
     // This is not the job's fault, even if the handler threw another error.
     if (report.lackedSpace) return "postponed";
   }

@@ -43,7 +43,7 @@ export interface WorkOptions extends LeasedTaskOptions {
   readonly onDeadLetter?: ((job: JobInfo) => unknown) | undefined;
   /**
    * The delay before the first retry, in milliseconds. It doubles with each further retry, until it reaches 4,096 times
-   * this value. Default: 1,000.
+   * this value. Each delay is multiplied by a random factor from 0.5 to 1.5. Default: 1,000.
    */
   readonly backoffMs?: number | undefined;
   /**
@@ -127,8 +127,10 @@ export class Worker<Message> {
   readonly #jobs = new Map<string, Promise<void>>();
   /** The positions that count toward `concurrency`: those of `#jobs` whose runs have no outcome yet. */
   readonly #slots = new Set<string>();
-  /** The runs whose handlers have not returned, even if they have timed out. */
-  readonly #runs = new Set<Run>();
+  /** The runs whose handlers have not returned, even if they have timed out, with their positions. */
+  readonly #runs = new Map<Run, string>();
+  /** The positions whose runs were in progress at an uncaught exception: see `RunReport.isSuspect`. */
+  readonly #suspects = new Set<string>();
   readonly #wakeup = new Wakeup();
   /** Aborts the runs that have started under the current lease. */
   #interrupt = new AbortController();
@@ -157,7 +159,8 @@ export class Worker<Message> {
       // kill the process before the runs end. These writes are sent before the lease is revoked.
       if (task.signal.aborted || getCause(lease) === renewalsFailed)
         for (const position of this.#slots)
-          unmark(store, position, lease).catch((error: unknown) => task.report(error));
+          if (!this.#suspects.has(position))
+            unmark(store, position, lease).catch((error: unknown) => task.report(error));
     });
     lease.signal.addEventListener("abort", () => interrupt.abort(lease.signal.reason));
     const backlog = new Backlog(store, this.#jobs, signal);
@@ -185,15 +188,20 @@ export class Worker<Message> {
   /** Waits until the task stops, and then for the running jobs. Those that don't finish in time return to the queue. */
   async drain(): Promise<void> {
     const { namespace, task, stopTimeoutMs: timeoutMs } = this.#config;
+    const stopMonitoring = monitorExceptions(() => {
+      for (const position of this.#runs.values())
+        if (this.#slots.has(position)) this.#suspects.add(position);
+    });
     await new Wakeup().wait(task.signal);
+    stopMonitoring();
     const idle = new Wakeup();
-    void Promise.all([...this.#runs].map((run) => run.outcome)).then(idle.notify);
+    void Promise.all([...this.#runs.keys()].map((run) => run.outcome)).then(idle.notify);
     const limits = { signal: namespace.closed, clock: namespace.clock, timeoutMs };
     await startRun((signal) => idle.wait(signal), limits).outcome;
     this.#interrupt.abort();
     // A run that has just timed out may be cleaning up too.
-    await tryCleanup(Promise.all([...this.#runs].map((run) => run.finished)));
-    for (const run of this.#runs) run.abandon();
+    await tryCleanup(Promise.all([...this.#runs.keys()].map((run) => run.finished)));
+    for (const run of this.#runs.keys()) run.abandon();
     await tryCleanup(Promise.all(this.#jobs.values()));
     if (this.#lease !== undefined) await tryCleanup(this.#lease.revoke());
   }
@@ -236,6 +244,7 @@ export class Worker<Message> {
       else void lease.revoke();
     } finally {
       this.#slots.delete(position);
+      this.#suspects.delete(position);
       this.#jobs.delete(position);
       this.#wakeup.notify();
     }
@@ -260,6 +269,7 @@ export class Worker<Message> {
       outcome,
       hasStalled: getCause(lease) === processStalled,
       wasInterrupted: lease.signal.aborted || this.#interrupt.signal.aborted,
+      isSuspect: this.#suspects.has(record.position),
       lackedSpace: rejected !== undefined,
     };
     // Free the slot now, so that the next claim shares a request with the write below.
@@ -286,19 +296,21 @@ export class Worker<Message> {
   }
 
   /**
-   * Starts at most one handler per event-loop iteration, so that the lease can be renewed between CPU-bound handlers.
+   * Starts at most one handler per event-loop iteration, and none while a renewal is due, so that the lease survives a series
+   * of CPU-bound handlers.
    * Returns undefined if the job must not start here any more.
    */
   #start(claim: Claim, commits: Commits): Promise<Run | undefined> {
-    const { namespace, timeoutMs } = this.#config;
-    const turn = this.#lastTurn.then(() => {
+    const { namespace, task, timeoutMs } = this.#config;
+    const turn = this.#lastTurn.then(async () => {
+      await claim.lease.awaitDueRenewal(task.signal);
       if (!this.#mayStart(claim)) return undefined;
       const limits = { signal: this.#interrupt.signal, clock: namespace.clock, timeoutMs };
       const run = startRun(
         (signal, overdue) => this.#callHandler(claim, signal, overdue, commits),
         limits,
       );
-      this.#runs.add(run);
+      this.#runs.set(run, claim.record.position);
       void run.finished.then(() => this.#runs.delete(run));
       return run;
     });
@@ -344,7 +356,9 @@ export class Worker<Message> {
 
   async #retry(claim: Claim, record: JobRecord): Promise<void> {
     const { namespace, backoffMs } = this.#config;
-    const delayMs = backoffMs * 2 ** Math.min(record.attempts - 1, maxDoublings);
+    const meanMs = backoffMs * 2 ** Math.min(record.attempts - 1, maxDoublings);
+    // Without jitter, jobs that have failed together, as at a rate limit, would keep failing together.
+    const delayMs = Math.floor(meanMs * (0.5 + Math.random()));
     const position = createPosition(getId(record.position), namespace.clock.now(), delayMs);
     await claim.move("due", { ...record, position });
   }
@@ -363,6 +377,22 @@ export class Worker<Message> {
   #report(claim: Claim, error: unknown, note = ""): void {
     this.#config.task.report(error, `, job ${getId(claim.record.position)}${note}`);
   }
+}
+
+const exceptionListeners = new Set<() => void>();
+
+function onUncaughtException(): void {
+  for (const listener of exceptionListeners) listener();
+}
+
+/** All workers share one listener on the process. It is passive: it doesn't change whether the process exits. */
+function monitorExceptions(listener: () => void): () => void {
+  if (exceptionListeners.size === 0) process.on("uncaughtExceptionMonitor", onUncaughtException);
+  exceptionListeners.add(listener);
+  return () => {
+    exceptionListeners.delete(listener);
+    if (exceptionListeners.size === 0) process.off("uncaughtExceptionMonitor", onUncaughtException);
+  };
 }
 
 function charge(record: JobRecord, error: unknown): JobRecord {

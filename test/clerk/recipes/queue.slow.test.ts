@@ -90,10 +90,10 @@ test("a failing job backs off, becomes a dead letter, and can be retried", async
   };
   queue.work(handle, { maxAttempts: 3, backoffMs: 3_600_000, onError });
   const id = await queue.enqueue("mail");
-  for (const attempts of [1, 2, 2]) {
+  for (const attempts of [1, 2]) {
     await waitForCounts(queue, { delayed: 1 });
     expect(errors).toHaveLength(attempts);
-    await cluster.advanceTime(3_600_000);
+    await cluster.advanceTime(1.5 * attempts * 3_600_000);
   }
   await waitForCounts(queue, { dead: 1 });
   expect((await queue.deadLetters().next()).value).toEqual({

@@ -1,6 +1,7 @@
 import { expect, test } from "vitest";
 import { Queue, UnrecoverableError, type JobInfo } from "../../../clerk/recipes/index.js";
-import { startCluster } from "./support.js";
+import { eventually } from "../../support/eventually.js";
+import { ManualClock, startCluster } from "./support.js";
 
 test("jobs are deduplicated, replaced, canceled and run, and leave no keys behind", async () => {
   const clerk = (await startCluster()).clerk();
@@ -40,4 +41,31 @@ test("jobs are deduplicated, replaced, canceled and run, and leave no keys behin
   expect([await queue.cancel("d"), await queue.discard("d")]).toEqual([false, true]);
   await worker.stop();
   expect(await clerk.reserved("queues/").count()).toBe(0);
+});
+
+test("a computed delay is rounded up, and one in the past counts as 0", async () => {
+  const clock = new ManualClock("2030-01-01");
+  const queue = new Queue((await startCluster()).clerk({ clock }), "q");
+  for (const delayMs of [-5_000, -0.5, 0.25]) await queue.enqueue("", { delayMs });
+  expect(await queue.counts()).toMatchObject({ waiting: 2, delayed: 1 });
+  for (const delayMs of [NaN, Infinity, "5" as never])
+    await expect(queue.enqueue("", { delayMs })).rejects.toMatchObject({
+      code: "INVALID_ARGUMENT",
+    });
+});
+
+test("jobs that fail together are retried at different times, around a backoff that doubles", async () => {
+  const clock = new ManualClock("2030-01-01");
+  const queue = new Queue((await startCluster()).clerk({ clock }), "q");
+  await Promise.all(Array.from({ length: 50 }, () => queue.enqueue("")));
+  queue.work(() => Promise.reject(new Error()), { concurrency: 50, onError() {} });
+  for (const meanMs of [1_000, 2_000]) {
+    await eventually("all jobs to fail", async () => (await queue.counts()).delayed === 50);
+    const factors: number[] = [];
+    for await (const { dueMs } of queue.jobs("delayed"))
+      factors.push((dueMs! - clock.now()) / meanMs);
+    expect(factors.filter((it) => it < 0.5 || it > 1.5)).toEqual([]);
+    expect(Math.max(...factors) - Math.min(...factors)).toBeGreaterThan(0.5);
+    clock.advance(1.5 * meanMs);
+  }
 });

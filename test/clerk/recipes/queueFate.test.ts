@@ -13,13 +13,17 @@ const outcomes = {
   "gives up": { status: "threw", error: new UnrecoverableError() },
   "times out": { status: "timedOut", error: new Error() },
 } as const;
-const calm = { hasStalled: false, wasInterrupted: false, lackedSpace: false };
+const calm = { hasStalled: false, wasInterrupted: false, lackedSpace: false, isSuspect: false };
 const troubled = { hasStalled: true, wasInterrupted: true, lackedSpace: true };
 
 test.each<[keyof typeof outcomes, Partial<RunReport>, first: Fate, last: Fate]>([
   ["returns", {}, "finished", "finished"],
   ["returns", troubled, "finished", "finished"],
   ["is abandoned", troubled, "returned", "returned"],
+  ["is abandoned", { isSuspect: true }, "lost", "lost"],
+  ["throws", { isSuspect: true, wasInterrupted: true }, "lost", "lost"],
+  ["throws", { isSuspect: true }, "retried", "dead"],
+  ["returns", { isSuspect: true, wasInterrupted: true }, "finished", "finished"],
   ["times out", {}, "retried", "dead"],
   ["times out", troubled, "retried", "dead"],
   ["gives up", troubled, "dead", "dead"],
