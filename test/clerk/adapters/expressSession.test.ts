@@ -194,7 +194,8 @@ test.each([
 
 test("all survives a compaction between its pages", async () => {
   const [clerk, writer] = [cluster.clerk(), cluster.clerk()];
-  await putMany(writer, "paged/", 3_000);
+  const large = dataOf("x".repeat(200_000));
+  for (let id = 0; id < 30; id++) await writer.json("paged/").put(`${id}`, large);
   const { calls } = getInternals(clerk);
   const read = calls.read.bind(calls);
   const reads = vi.spyOn(calls, "read").mockImplementationOnce(async (...request) => {
@@ -204,6 +205,6 @@ test("all survives a compaction between its pages", async () => {
     return reply;
   });
   const store = new ClerkStore(clerk, { prefix: "paged/", timeoutMs: Infinity });
-  expect(Object.keys((await promisify(store.all.bind(store))())!)).toHaveLength(3_000);
+  expect(Object.keys((await promisify(store.all.bind(store))())!)).toHaveLength(30);
   expect(reads.mock.settledResults[1]).toMatchObject({ value: { code: "COMPACTED" } });
 });

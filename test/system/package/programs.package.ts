@@ -168,8 +168,6 @@ it.each(["data-model", "locks"])("the code in docs/guides/%s.md runs", async (na
 
 it("the program in docs/guides/backup.md brings back one prefix", async () => {
   const page = readPage("docs/guides/backup.md");
-  const cli = (line: string) =>
-    execute(process.execPath, [mprpc, ...line.split(" ")], { cwd: dir });
   const open = `import { bytes, startNode } from "mprpc-raft";
     const { clerk } = await startNode({ dataDir: "live" });`;
   await run(`${open}
@@ -181,7 +179,8 @@ it("the program in docs/guides/backup.md brings back one prefix", async () => {
     execFileSync(process.execPath, [${JSON.stringify(mprpc)}, "backup", "app.backup", "-f", "live"]);
     await clerk.deleteRange({ prefix: "" });
     await clerk.put("user:changed", "b");`);
-  await cli(/restore app.backup --peers none[^`]*/.exec(page)![0]);
+  const restore = /restore app.backup --peers none[^`]*/.exec(page)![0];
+  await execute(process.execPath, [mprpc, ...restore.split(" ")], { cwd: dir });
   await run(blocks(page, "js").replace(`"data"`, `"live"`));
   const listed = await run(`${open}
     for await (const { keyBytes, value, ttlMs } of clerk.withCodec(bytes).list())

@@ -136,7 +136,7 @@ console.log(`After a failure, the logs and the data remain in ${site.dir}.`);
 await site.install();
 await site.start(0);
 assert.equal(await site.call("POST", "/import/customer/200"), 200_000);
-setInterval(() => site.recordSnapshots(), 500).unref();
+const snapshotTimer = setInterval(() => site.recordSnapshots(), 500);
 
 const openedMs = Date.now();
 const traffic = new Traffic(site);
@@ -152,6 +152,7 @@ for (const [name, run] of month) {
   printSummary(period);
 }
 await traffic.stop();
+clearInterval(snapshotTimer);
 const closedMs = Date.now();
 await waitForQueue(0);
 const books = await site.call<Books>("GET", "/books");
