@@ -32,6 +32,23 @@ jobs:
       stage: clusters
       shard: ${{ matrix.shard }}
 
+  # The stage unit covers Node.js 20. Without CI=true, the tests that need other programs are skipped.
+  node:
+    strategy:
+      fail-fast: false
+      matrix:
+        node: [22, 24, 26]
+    runs-on: ubuntu-24.04
+    timeout-minutes: 15
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/setup-node@v5
+        with:
+          node-version: ${{ matrix.node }}
+      - run: npm ci && CI=false npm test
+
   # The test suites require Linux. Elsewhere, the package is built, installed, and used by the sample applications.
   platforms:
     strategy:

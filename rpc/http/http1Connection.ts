@@ -129,11 +129,11 @@ export class Http1Connection implements HttpTransport {
     if (this.#socket.destroyed) return;
     if (this.#exchanges.length > maxPipelinedRequests)
       return this.destroy(new Error(`more than ${maxPipelinedRequests} pipelined HTTP requests`));
-    // Reject a request with too many headers. Node drops the excess silently, which could hide a web site's `Origin`.
+    // Reject a request with too many headers. Node 20 drops the excess silently, which could hide a web site's `Origin`.
     if (request.rawHeaders.length > 2 * rpcLimits.maxHeaderEntries) {
       if (this.#exchanges.length === 0)
         this.#socket.write(
-          "HTTP/1.1 400 Bad Request\r\nconnection: close\r\ncontent-length: 0\r\n\r\n",
+          "HTTP/1.1 431 Request Header Fields Too Large\r\nconnection: close\r\ncontent-length: 0\r\n\r\n",
         );
       return this.destroy(new Error(`more than ${rpcLimits.maxHeaderEntries} HTTP headers`));
     }

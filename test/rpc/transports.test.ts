@@ -243,7 +243,7 @@ describe.each(
       await call(undefined, { metadata: { big: "x".repeat(8_000) } });
       const many = Object.fromEntries(Array.from({ length: 129 }, (_, at) => [`m${at}`, "x"]));
       await expect(call(undefined, { metadata: many })).rejects.toMatchObject(
-        transport.includes("HTTP/1.1") ? { message: "HTTP 400" } : failure("RESOURCE_EXHAUSTED"),
+        transport.includes("HTTP/1.1") ? { message: "HTTP 431" } : failure("RESOURCE_EXHAUSTED"),
       );
       await expect(
         call(undefined, { metadata: { big: "x".repeat(20_000) } }),

@@ -25,7 +25,9 @@ describe.runIf(hasOpenssl)("TLS", () => {
 
   function clientOf(port: number, own?: Identity): GrpcClient {
     const ca = pki.testCa.root.cert;
-    return new GrpcClient(port, service, credentials.createSsl(ca, own?.key, own?.cert));
+    // grpc-js would send the IP address as the server name, which Node.js 26 rejects.
+    const options = { "grpc.ssl_target_name_override": "localhost" };
+    return new GrpcClient(port, service, credentials.createSsl(ca, own?.key, own?.cert), options);
   }
 
   test("the provider's certificate is used, and clients need none", async () => {
