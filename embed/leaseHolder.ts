@@ -15,8 +15,8 @@ import { connectToHolder, withShortPath } from "../lib/files/dirLock.js";
 import { getErrorCode } from "../lib/errors.js";
 import { checkStoreUser } from "../lib/files/storeUser.js";
 
-/** `holder.<pid>.<prefix>.<hash of the inode>` */
-const holderName = /^holder\.(\d+)\.([0-9a-f]{10})\.([0-9a-f]{8})$/;
+/** `holder.<pid>.<prefix>.<hash of the inode>~`, with a tilde for the reason given in dirLock.ts. */
+const holderName = /^holder\.(\d+)\.([0-9a-f]{10})\.([0-9a-f]{8})~$/;
 /** A lease ID consists of the prefix and a counter. */
 const prefixBytes = 5;
 const counterBytes = 3;
@@ -65,12 +65,12 @@ export class LeaseHolder {
     withShortPath(this.#dataDir, process.platform, async (short) => {
       checkStoreUser(this.#dataDir);
       const name = `holder.${process.pid}.${prefix}`;
-      const bound = join(short, name);
+      const bound = join(short, `${name}~`);
       if (!server.listen({ path: bound, exclusive: true }).unref().listening)
         throw new Error(`failed to listen on ${bound}`);
       // Node.js deletes the bound path when the thread exits normally. Rename the socket so that it stays, because the
       // node needs ECONNREFUSED as proof of the exit.
-      const path = join(this.#dataDir, `${name}.${hashInode(bound)}`);
+      const path = join(this.#dataDir, `${name}.${hashInode(bound)}~`);
       renameSync(bound, path);
       this.#servers.set(path, server);
       this.#prefix = prefix;

@@ -85,7 +85,7 @@ function hideFromGit(dataDir: string, log: Logger): void {
     if (
       fs
         .readdirSync(dataDir)
-        .every((name) => /^(node\d+|(lock|holder)\..*|owner|joined)$/.test(name))
+        .every((name) => /^(node\d+|(lock|holder)\..*|lock~|owner|joined)$/.test(name))
     )
       fs.writeFileSync(path.join(dataDir, ".gitignore"), "*\n", { flag: "wx" });
   } catch (error) {
@@ -126,7 +126,7 @@ function readUntrusted(file: string): OwnerFile {
     const length = fs.readSync(fd, bytes, { position: 0 });
     const owner = JSON.parse(bytes.toString("utf8", 0, length)) as OwnerFile;
     const isPrintable = Number.isInteger(owner.pid) && /^\P{C}{0,255}$/u.test(owner.host);
-    const isLock = /^(lock\.\d+\.|mprpc-raft-)[\da-f]+$/.test(owner.socketName);
+    const isLock = /^(lock\.\d+\.[\da-f]+~|mprpc-raft-[\da-f]+)$/.test(owner.socketName);
     const isToken = typeof owner.token === "string" && /^[\da-f]{64}$/.test(owner.token);
     const socket = path.join(file, "..", owner.socketName);
     const isLink = isLock && fs.lstatSync(socket, { throwIfNoEntry: false })?.isSymbolicLink();

@@ -40,15 +40,19 @@ export interface DirectoryLock extends StorageLock {
   readonly socketName: string;
 }
 
-/** `lock.<pid>.<random>`. The PID is only for error messages. */
-const lockName = /^lock\.(\d+)\.[0-9a-f]+$/;
-/** A socket path has at most 103 bytes on macOS and 107 on Linux, of which the name takes up to 32 and 34. */
-const maxDirectoryBytes = 70;
+/**
+ * `lock.<pid>.<random>~`. The PID is only for error messages. The tilde makes file watchers such as chokidar skip the file:
+ * they crash on a socket under macOS, and on a file that is not shared under Windows.
+ */
+const lockName = /^lock\.(\d+)\.[0-9a-f]+~$/;
+/** A socket path has at most 103 bytes on macOS and 107 on Linux, of which the name takes up to 33 and 35. */
+const maxDirectoryBytes = 69;
 /** Simultaneous contenders may all lose, so they retry after random delays. */
 const maxAttempts = 6;
 const maxRetryMs = 50;
 /** libuv's UV_FS_O_EXLOCK on Windows, which Node.js does not export. */
 const denySharing = 0x1000_0000;
+const unsupportedCodes = ["ENOTSUP", "EOPNOTSUPP", "ENOSYS"];
 const pipePrefix = "\\\\.\\pipe\\";
 
 /**
@@ -87,8 +91,13 @@ export function connectToHolder(directory: string, socketName: string): Socket {
 
 /** @param short another path of `directory`, for socket addresses. */
 async function contend(directory: string, short: string, accept: Accept): Promise<DirectoryLock> {
-  const own = `lock.${process.pid}.${randomBytes(8).toString("hex")}`;
-  const close = await listen(join(short, own), accept);
+  const own = `lock.${process.pid}.${randomBytes(8).toString("hex")}~`;
+  const close = await listen(join(short, own), accept).catch((cause: unknown) => {
+    if (!unsupportedCodes.includes(getErrorCode(cause))) throw cause;
+    const text =
+      "its file system has no Unix sockets, which the lock needs. Use a Linux directory (in WSL, one outside of /mnt), or in a container, a named volume";
+    throw new StorageError("UNUSABLE", text, { file: directory, cause });
+  });
   const release = async (): Promise<void> => {
     await close();
     await retryShortages(() => rmSync(join(directory, own), { force: true }));
@@ -105,11 +114,21 @@ async function contend(directory: string, short: string, accept: Accept): Promis
     // The next contender must be able to connect, even if it runs as another user. Root skips this step: it never
     // shares a store with other users, and its chmod would follow a link that a member of the directory's group has put
     // in place of the socket.
-    if (process.geteuid?.() !== 0) chmodSync(join(directory, own), 0o666);
+    if (process.geteuid?.() !== 0) openToAllUsers(join(directory, own));
     return Object.assign(release, { socketName: own, path: join(directory, own) });
   } catch (error) {
     await release();
     throw error;
+  }
+}
+
+function openToAllUsers(socket: string): void {
+  try {
+    chmodSync(socket, 0o666);
+  } catch (error) {
+    // Some file systems, such as a folder that macOS shares with a container, can't change a socket's mode. The lock
+    // still holds, because a contender that may not connect fails.
+    if (![...unsupportedCodes, "EINVAL", "EPERM"].includes(getErrorCode(error))) throw error;
   }
 }
 
@@ -120,7 +139,7 @@ async function contend(directory: string, short: string, accept: Accept): Promis
 async function lockWithPipe(directory: string, accept: Accept): Promise<DirectoryLock> {
   const path = realpathSync.native(directory).toLowerCase();
   const socketName = `mprpc-raft-${createHash("sha256").update(path).digest("hex")}`;
-  const file = join(directory, "lock");
+  const file = join(directory, "lock~");
   let fd: number | undefined;
   const closeFile = (): void => {
     if (fd === undefined) return;

@@ -102,7 +102,7 @@ describe.runIf(isRoot)("root", () => {
   });
 
   test("does not trust the owner file", async () => {
-    const valid = { pid: 1, host: "a", socketName: "lock.1.a", token: "0".repeat(64) };
+    const valid = { pid: 1, host: "a", socketName: "lock.1.a~", token: "0".repeat(64) };
     const target = path.join(tempDir(), "target");
     writeFileSync(target, JSON.stringify(valid));
     const changes = [

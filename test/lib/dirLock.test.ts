@@ -6,7 +6,7 @@ import { beforeEach, expect, onTestFinished, test } from "vitest";
 import { lockDirectory } from "../../lib/files/dirLock.js";
 import { WalPersister } from "../../raft/persister/walPersister.js";
 import { tempDir } from "../support/tempDir.js";
-import { hasTool } from "../support/tools.js";
+import { hasProc, hasTool } from "../support/tools.js";
 
 const options = { nodeId: 1, segmentBytes: 4096 };
 let path: string;
@@ -47,13 +47,14 @@ test("a second open is rejected, and the error names the directory and the proce
   await (await WalPersister.open(path, options)).close();
 });
 
-test.each([
+test.for([
   ["linux", 1],
   ["linux", 200],
   ["darwin", 200],
 ] as const)(
   "%s, name of %i bytes: a process holds its lock until it exits, even while it is paused",
-  async (system, length) => {
+  async ([system, length], { skip }) => {
+    skip(system === "linux" && !hasProc, "Linux shortens a path through /proc");
     await mkdir((path = join(path, "x".repeat(length))));
     const child = await startHolder(system);
     child.kill("SIGSTOP");
@@ -86,7 +87,7 @@ test.runIf(hasTool("unshare", ...container, "true"))(
 );
 
 test("a lock that was copied with its volume is stale, although a process has its pid", async () => {
-  await writeFile(join(path, `lock.${process.pid}.00`), "");
+  await writeFile(join(path, `lock.${process.pid}.00~`), "");
   await (
     await lockDirectory(path)
   )();

@@ -4,6 +4,7 @@ import { beforeEach, describe, expect, test } from "vitest";
 import { nodeFs, writeFully, writeFullySync } from "../../lib/files/nodeFs.js";
 import { eventually } from "../support/eventually.js";
 import { tempDir } from "../support/tempDir.js";
+import { hasProc } from "../support/tools.js";
 
 let dir: string;
 beforeEach(() => void (dir = tempDir()));
@@ -62,15 +63,18 @@ async function removedButOpen(file: string): Promise<number> {
   return targets.filter((target) => target === `${file} (deleted)`).length;
 }
 
-test("unlinking a large file removes the name at once and frees the space soon after", async () => {
-  const file = await writeLarge();
-  await nodeFs.unlink(file);
-  expect(await readdir(dir)).toEqual([]);
-  await eventually("the space is free", async () => (await removedButOpen(file)) === 0);
-  await expect(nodeFs.unlink(file)).rejects.toMatchObject({ file });
-});
+test.runIf(hasProc)(
+  "unlinking a large file removes the name at once and frees the space soon after",
+  async () => {
+    const file = await writeLarge();
+    await nodeFs.unlink(file);
+    expect(await readdir(dir)).toEqual([]);
+    await eventually("the space is free", async () => (await removedButOpen(file)) === 0);
+    await expect(nodeFs.unlink(file)).rejects.toMatchObject({ file });
+  },
+);
 
-test("an open file can be read to its end after it was unlinked", async () => {
+test.runIf(hasProc)("an open file can be read to its end after it was unlinked", async () => {
   const file = await writeLarge();
   const readers = [await nodeFs.open(file, "read"), await nodeFs.open(file, "read")] as const;
   await readers[0].close();
@@ -85,7 +89,7 @@ test("an open file can be read to its end after it was unlinked", async () => {
   await readers[1].close();
 });
 
-test("unlinking one of two hard links leaves the content intact", async () => {
+test.runIf(hasProc)("unlinking one of two hard links leaves the content intact", async () => {
   const file = await writeLarge();
   const backup = path.join(dir, "backup");
   await link(file, backup);

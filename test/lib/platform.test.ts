@@ -5,8 +5,9 @@ import { dirname, join } from "node:path";
 import { describe, expect, test } from "vitest";
 import { isRunning, Platform } from "../../lib/platform.js";
 import { tempDir } from "../support/tempDir.js";
+import { hasProc } from "../support/tools.js";
 
-test("the file descriptor limit is only available on Linux", () => {
+test.runIf(hasProc)("the file descriptor limit is only available on Linux", () => {
   expect(new Platform("linux").maxOpenFiles()).toBeGreaterThan(64);
   expect(new Platform("linux").maxOpenFiles()).toBeLessThan(Infinity);
   expect(new Platform("darwin").maxOpenFiles()).toBe(Infinity);

@@ -1,4 +1,8 @@
 import { spawnSync } from "node:child_process";
+import { existsSync } from "node:fs";
+
+/** False on macOS and Windows. */
+export const hasProc = existsSync("/proc/self");
 
 /**
  * Call this before skipping tests because a prerequisite is missing. Returns `reason`.

@@ -1,4 +1,4 @@
-import { readFile } from "node:fs/promises";
+import { readdir, readFile } from "node:fs/promises";
 import path from "node:path";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { execute, Subprocess } from "../../support/subprocess.js";
@@ -36,6 +36,8 @@ describe.runIf(hasWine)("Node.js for Windows, under Wine", () => {
     const args = ["-c", command, "sh", script, path.win32.join("Z:", dataDir), ...ports];
     const code = await new Subprocess(args, { cwd, env }, "sh").exitCode;
     if (code !== 0) throw new Error(await readFile(path.join(cwd, "err"), "utf8"));
+    const names = await readdir(dataDir, { recursive: true });
+    expect(names.map((name) => path.basename(name))).toContain(".gitignore");
     return readFile(path.join(cwd, "out"), "utf8");
   }
 

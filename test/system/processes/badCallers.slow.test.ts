@@ -10,6 +10,7 @@ import { Health_Stub } from "../../../rpc/services/index.js";
 import { frame } from "../../rpc/wireFrames.js";
 import { eventually } from "../../support/eventually.js";
 import { closeLater } from "../../support/cleanup.js";
+import { hasProc } from "../../support/tools.js";
 
 /** The server disconnects misbehaving clients and bounds the memory they consume. */
 
@@ -85,7 +86,7 @@ function feed(socket: Socket, parts: readonly Buffer[]): void {
   for (const part of parts) socket.write(part);
 }
 
-test.each(misdeeds)(
+test.runIf(hasProc).each(misdeeds)(
   "%s: disconnects ten such clients and keeps serving the others",
   async (_name, misbehave) => {
     const channel = new MprpcChannel({ host: "127.0.0.1", port });
