@@ -199,8 +199,13 @@ class Launcher {
       this.#config.printError(
         `Node ${child.id} was removed from the cluster; see "npx mprpc-raft member list"`,
       );
-    else if (this.#leaderFound && this.#stopRequests === 0)
+    else if (this.#leaderFound && this.#stopRequests === 0) {
+      // The cluster exists by now, so a node that has lost its data must not start another one.
+      const args = this.#config.script(child.id).filter((it) => it !== "--new-cluster");
+      const command = ["node", ...args].map(quoteArgument).join(" ");
       this.#config.printError(`Node ${child.id} exited ${reason(child)}`);
+      this.#config.printError(`To restart it, run this in another terminal: ${command}`);
+    }
   }
 
   /**
@@ -265,6 +270,11 @@ class Launcher {
 function reason({ exited, logFile }: ChildNode): string {
   const error = exited === null || exited.lastError === "" ? "" : `: ${exited.lastError}`;
   return `${exited?.how ?? ""}${error} (log: ${logFile})`;
+}
+
+function quoteArgument(text: string): string {
+  if (/^[\w./:=-]+$/.test(text)) return text;
+  return process.platform === "win32" ? `"${text}"` : `'${text.replaceAll("'", `'\\''`)}'`;
 }
 
 function formatNodeCount(count: number): string {

@@ -33,7 +33,8 @@ const sameSignalMs = 500;
 /**
  * Signal source for a process that runs as a package manager script. It differs from `process` in two ways:
  *
- * - The parent's exit is reported as SIGTERM, because npm can't forward SIGKILL.
+ * - The parent's exit is reported as SIGTERM, because npm can't forward SIGKILL, and a shell between the two may
+ *   exit on a signal without forwarding it.
  * - Ctrl-C is reported once, although both the terminal and npm send it.
  */
 export class ScriptSignals implements SignalSource {

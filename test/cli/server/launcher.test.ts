@@ -149,8 +149,9 @@ describe("the launcher", () => {
     cluster.when("Node 0 exited", () => cluster.signals.emit("SIGTERM"));
     expect(await cluster.run()).toBe(0);
     const log = join(cluster.dataDir, "node0.log");
-    expect(cluster.lines.slice(-2)).toEqual([
+    expect(cluster.lines.slice(-3)).toEqual([
       `Node 0 exited with signal SIGKILL (log: ${log})`,
+      expect.stringMatching(/^To restart it, .*: node .*child.mjs'? run$/),
       "Stopping 1 node",
     ]);
   });

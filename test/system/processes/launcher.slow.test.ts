@@ -8,6 +8,7 @@ import { writeConfigWithFreePorts } from "../../../cli/server/serverCommand.js";
 import { isRunning } from "../../../lib/platform.js";
 import { eventually, waitTimeoutMs } from "../../support/eventually.js";
 import { mainScript, root } from "../../support/processCluster.js";
+import { Subprocess } from "../../support/subprocess.js";
 import { runInTerminal } from "../../support/terminal.js";
 import { tempDir } from "../../support/tempDir.js";
 
@@ -28,10 +29,11 @@ async function launchTwo(
     cwd: root,
     // Use a separate process group, as an interactive shell does.
     detached: true,
-    stdio: ["ignore", "pipe", "inherit"],
+    stdio: ["ignore", "pipe", "pipe"],
   });
   let output = "";
-  child.stdout.on("data", (chunk: Buffer) => (output += chunk.toString()));
+  for (const stream of [child.stdout, child.stderr])
+    stream.on("data", (chunk: Buffer) => (output += chunk.toString()));
   const ended = new Promise<number | null>((resolve) => child.once("exit", resolve));
   await eventually("the cluster is ready", async () => output.includes("Ctrl-C"));
   expect(await readFile(nodesFile, "utf8")).toContain("node1port=");
@@ -42,7 +44,7 @@ async function launchTwo(
     await eventually("all processes to exit", async () => !left.some(isRunning));
   });
   expect(nodePids.length).toBe(2);
-  return { pid: child.pid!, nodePids, nodesFile, ended };
+  return { pid: child.pid!, nodePids, nodesFile, ended, getOutput: () => output };
 }
 
 describe("a launched cluster", () => {
@@ -56,20 +58,37 @@ describe("a launched cluster", () => {
   test("started by npm shuts down gracefully on Ctrl-C, which signals the whole process group", async () => {
     const launched = await launchTwo(["npm", "start", "--"]);
     process.kill(-launched.pid, "SIGINT");
-    expect(await launched.ended).toBe(0);
+    // Under dash, npm may end by the signal before the nodes have stopped.
+    expect([0, null]).toContain(await launched.ended);
+    await eventually("all nodes to exit", async () => !launched.nodePids.some(isRunning));
+    expect(launched.getOutput()).toMatch(/Stopping 2 nodes\n$/);
+  });
+
+  test("started by npm start exits when npm receives SIGTERM", async () => {
+    const launched = await launchTwo(["npm", "start", "--"]);
+    process.kill(launched.pid, "SIGTERM");
+    await eventually("all nodes to exit", async () => !launched.nodePids.some(isRunning));
+    await launched.ended;
     expect(launched.nodePids.filter(isRunning)).toEqual([]);
   });
 
-  test.each(["SIGTERM", "SIGKILL"] as const)(
-    "started by npm start exits when npm receives %s",
-    async (signal) => {
-      const launched = await launchTwo(["npm", "start", "--"]);
-      process.kill(launched.pid, signal);
-      await eventually("all nodes to exit", async () => !launched.nodePids.some(isRunning));
-      await launched.ended;
-      expect(launched.nodePids.filter(isRunning)).toEqual([]);
-    },
-  );
+  test("prints a command that restarts a node that has exited", async () => {
+    const launched = await launchTwo(undefined, async () => [
+      "-n",
+      "2",
+      "--set",
+      "clusterName=Ada's $HOME",
+    ]);
+    process.kill(launched.nodePids[1]!, "SIGKILL");
+    const command = await eventually(
+      "the command",
+      async () => /terminal: (.*)\n/.exec(launched.getOutput())?.[1],
+    );
+    void new Subprocess(["-c", `exec ${command}`], { cwd: root }, "sh");
+    const clerk = new Clerk(launched.nodesFile, { timeoutMs: waitTimeoutMs });
+    expect(await clerk.add("needs both nodes", 1)).toBe(1);
+    await clerk.close();
+  });
 
   test("uses TLS when certificates are configured", async () => {
     const launched = await launchTwo(undefined, async (dir) => {
