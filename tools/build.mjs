@@ -330,7 +330,7 @@ function checkFresh() {
   const hasChanges = (dir) =>
     fs.readdirSync(dir, { withFileTypes: true }).some((entry) => {
       const file = path.join(dir, entry.name);
-      if (ignored.has(file)) return false;
+      if (ignored.has(file) || file.endsWith(".md")) return false;
       if (entry.isDirectory()) return hasChanges(file);
       return entry.isFile() && fs.statSync(file).mtimeMs > builtMs;
     });

@@ -25,10 +25,10 @@ export interface RunReport {
 /**
  * - "finished": the job is deleted.
  * - "retried", "dead": the attempt counts, and the job is delayed or becomes a dead letter.
- * - "returned", "postponed": the job keeps its place, uncharged. This worker skips a postponed job for a while.
+ * - "released", "postponed": the job keeps its place, uncharged. This worker skips a postponed job for a while.
  * - "lost": the job keeps its place, and its next claim counts the run as lost.
  */
-export type Fate = "finished" | "retried" | "dead" | "returned" | "postponed" | "lost";
+export type Fate = "finished" | "retried" | "dead" | "released" | "postponed" | "lost";
 
 type Counts = Pick<JobRecord, "attempts" | "losses">;
 type Limits = Readonly<Record<"maxAttempts" | "maxLosses", number>>;
@@ -37,7 +37,7 @@ type Limits = Readonly<Record<"maxAttempts" | "maxLosses", number>>;
 export function decideFate(report: RunReport, counts: Counts, limits: Limits): Fate {
   const { outcome } = report;
   if (outcome.status === "returned") return "finished";
-  const ifCutOff = report.isSuspect ? "lost" : "returned";
+  const ifCutOff = report.isSuspect ? "lost" : "released";
   if (outcome.status === "abandoned") return ifCutOff;
   if (outcome.status === "threw") {
     if (isUnrecoverable(outcome.error)) return "dead";

@@ -290,7 +290,7 @@ export class Worker<Message> {
       case "lost":
         claim.hasUncountedLoss = true;
         return claim.release();
-      case "returned":
+      case "released":
         return claim.release();
     }
   }

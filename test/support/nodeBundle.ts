@@ -1,3 +1,4 @@
+import { spawnSync } from "node:child_process";
 import { existsSync, readFileSync, rmSync } from "node:fs";
 import { mkdir, writeFile } from "node:fs/promises";
 import path from "node:path";
@@ -11,6 +12,7 @@ const outfile = path.resolve("build/tests/node.js");
  */
 export default async function bundleNode(): Promise<void> {
   if (process.env["NODE_BUNDLE"] !== undefined) return;
+  warnIfStale();
   process.env["NODE_BUNDLE"] = path.resolve("test/support/startNode.cjs");
   const { outputFiles } = await build({
     stdin: {
@@ -39,4 +41,12 @@ export default async function bundleNode(): Promise<void> {
   rmSync(`${outfile}.compiled`, { force: true });
   await mkdir(path.dirname(outfile), { recursive: true });
   await writeFile(outfile, text);
+}
+
+/** The warning is repeated at the end, where it can't scroll out of sight. */
+function warnIfStale(): void {
+  if (spawnSync(process.execPath, ["tools/build.mjs", "is-fresh"]).status === 0) return;
+  const text = `WARNING: the build is stale. Embedded nodes and child processes run the code of the last build, not your changes. Run "npm run build".\n`;
+  console.warn(text);
+  process.once("exit", () => console.warn(text));
 }

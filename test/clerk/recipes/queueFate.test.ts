@@ -19,7 +19,7 @@ const troubled = { hasStalled: true, wasInterrupted: true, lackedSpace: true };
 test.each<[keyof typeof outcomes, Partial<RunReport>, first: Fate, last: Fate]>([
   ["returns", {}, "finished", "finished"],
   ["returns", troubled, "finished", "finished"],
-  ["is abandoned", troubled, "returned", "returned"],
+  ["is abandoned", troubled, "released", "released"],
   ["is abandoned", { isSuspect: true }, "lost", "lost"],
   ["throws", { isSuspect: true, wasInterrupted: true }, "lost", "lost"],
   ["throws", { isSuspect: true }, "retried", "dead"],
@@ -29,7 +29,7 @@ test.each<[keyof typeof outcomes, Partial<RunReport>, first: Fate, last: Fate]>(
   ["gives up", troubled, "dead", "dead"],
   ["throws", {}, "retried", "dead"],
   ["throws", troubled, "lost", "lost"],
-  ["throws", { wasInterrupted: true, lackedSpace: true }, "returned", "returned"],
+  ["throws", { wasInterrupted: true, lackedSpace: true }, "released", "released"],
   ["throws", { lackedSpace: true }, "postponed", "postponed"],
 ])("a job that %s with %j is %s, or %s in its last attempt", (name, details, first, last) => {
   const report = { ...calm, ...details, outcome: outcomes[name] };
