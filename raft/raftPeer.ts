@@ -15,12 +15,16 @@ import type { UnaryChannel } from "../rpc/service.js";
  * with null on failure or timeout. Non-empty AppendEntries requests and snapshot chunks may be lost but are never
  * reordered. All other requests, including heartbeats (empty AppendEntries), are small and may overtake them.
  *
- * Implemented by `RaftRpcUtil`. Only `close` is meant for applications.
+ * Implemented by `RaftRpcUtil`.
  */
 export interface RaftPeer {
   /** Maximum size of a command that fits in one request, in bytes; undefined if there is no limit. @internal */
   readonly maxCommandBytes?: number | undefined;
-  /** @param inflightBytes bytes in flight, including this request, that must arrive before the reply. @internal */
+  /**
+   * Sends log entries, or a heartbeat (Raft §5.3). `done` receives null after a failure or a timeout, in which case the
+   * peer may still have stored them.
+   * @param inflightBytes bytes in flight, including this request, that must arrive before the reply. They extend the timeout.
+   */
   AppendEntries(
     request: AppendEntries,
     done: (reply: AppendEntriesReply | null) => void,
@@ -31,9 +35,12 @@ export interface RaftPeer {
    * @internal
    */
   notifyCommit?(request: AppendEntries): void;
-  /** @internal */
+  /** Asks for the peer's vote (Raft §5.2). `done` receives null after a failure or a timeout. */
   RequestVote(request: RequestVote, done: (reply: RequestVoteReply | null) => void): void;
-  /** @internal */
+  /**
+   * Sends one chunk of a snapshot (Raft §7). `done` receives null after a failure or a timeout.
+   * @param inflightBytes as for `AppendEntries`.
+   */
   InstallSnapshot(
     request: InstallSnapshot,
     done: (reply: InstallSnapshotReply | null) => void,

@@ -5,20 +5,25 @@
 
 import type { Members } from "./members.js";
 
+/** One entry of the replicated log. */
 export interface LogEntry {
+  /** The position in the log, from 1. */
   readonly index: number;
+  /** The term in which a leader appended the entry. */
   readonly term: number;
+  /** The state machine's command. It is empty in a new leader's no-op. */
   readonly command: Uint8Array;
   /** The `EntryType` of an internal Raft entry; absent for state machine commands. */
   readonly type?: number;
 }
 
-/** What the core needs to know about a non-empty range of entries that are only on disk. */
+/** A non-empty range of entries that are only on disk. */
 export interface EvictedEntries {
   /** The first entry of each term, starting with the first entry of the range. */
-  readonly terms: readonly { readonly index: number; readonly term: number }[];
-  /** The entries that have a `type`. */
+  readonly terms: readonly Pick<LogEntry, "index" | "term">[];
+  /** The entries that have a `type`. @internal */
   readonly typed: readonly LogEntry[];
+  /** The index of the last entry of the range. */
   readonly lastIndex: number;
 }
 
@@ -34,10 +39,11 @@ export interface ClusterVersion {
 
 /** State that must be durable before any message that depends on it is sent (Raft Figure 2). */
 export interface HardState {
+  /** The latest term that the node has seen, from 0. */
   readonly term: number;
   /** The candidate that this node voted for in `term`, or -1. */
   readonly votedFor: number;
-  /** True while this node is not allowed to vote. See `Joining`. */
+  /** True while this node is not allowed to vote, because it began with an empty directory and has not caught up. */
   readonly joining?: boolean;
 }
 
@@ -99,47 +105,71 @@ export interface AppendContext {
   readonly sequence: number;
 }
 
+/** A leader's request to store entries, or its heartbeat (Raft Figure 2). */
 export interface AppendEntries {
+  /** Identifies the message. */
   readonly type: "AppendEntries";
+  /** The leader's term. */
   readonly term: number;
   /** The leader's ID. */
   readonly from: number;
+  /** The index of the entry before `entries`, or 0. */
   readonly prevLogIndex: number;
+  /** The term of that entry, or 0. */
   readonly prevLogTerm: number;
+  /** Consecutive entries. A heartbeat has none. */
   readonly entries: readonly LogEntry[];
+  /** The leader's commit index. */
   readonly leaderCommit: number;
   /**
    * Admits a joining node by echoing its nonce, once it has every entry that it may have acknowledged. `lostEntries`
    * means that the receiver has lost acknowledged entries and must rejoin.
+   * @internal
    */
   readonly admits?: number | undefined;
 }
 
+/** The response to `AppendEntries`. */
 export interface AppendEntriesReply {
+  /** Identifies the message. */
   readonly type: "AppendEntriesReply";
+  /** The receiver's current term. */
   readonly term: number;
+  /** Whether the receiver's log matched at `prevLogIndex`, and now has the entries on disk. */
   readonly success: boolean;
-  /** On rejection, the next index that the leader should send (Raft §5.3). See `backtrack`. */
+  /** On rejection, the next index that the leader should send (Raft §5.3). */
   readonly updateNextIndex: number;
   /** The nonce of a joining node. Its replies do not count toward a quorum. */
   readonly joining?: number | undefined;
-  /** True if the follower should not be the target of a leadership transfer. See `RaftCore.setDiskIsLow`. */
+  /** True if the follower should not be the target of a leadership transfer. See `RaftCore.setDiskIsLow`. @internal */
   readonly avoidLeadership?: boolean | undefined;
 }
 
+/** A candidate's request for a vote (Raft Figure 2). */
 export interface RequestVote {
+  /** Identifies the message. */
   readonly type: "RequestVote";
+  /** The term of the election. */
   readonly term: number;
+  /** The candidate's ID. */
   readonly from: number;
+  /** The index of the candidate's last entry, or 0. */
   readonly lastLogIndex: number;
+  /** The term of that entry, or 0. */
   readonly lastLogTerm: number;
+  /** Only asks whether the vote would be granted, and changes no state (thesis §9.6). */
   readonly preVote: boolean;
+  /** The leader has asked for this election, so a node may vote although it has a leader (thesis §4.2.3). */
   readonly leadershipTransfer: boolean;
 }
 
+/** The response to `RequestVote`. */
 export interface RequestVoteReply {
+  /** Identifies the message. */
   readonly type: "RequestVoteReply";
+  /** The receiver's current term. */
   readonly term: number;
+  /** Whether the candidate has the receiver's vote. */
   readonly voteGranted: boolean;
   /** For C++ nodes: 1 = rejected (already voted, or log not up to date), 2 = stale term, 3 = granted. */
   readonly voteState: number;
@@ -158,24 +188,39 @@ export interface TimeoutNowReply {
 
 /** One chunk of a snapshot sent to a follower. See `raftRPC.proto`. */
 export interface InstallSnapshot {
+  /** Identifies the message. */
   readonly type: "InstallSnapshot";
+  /** The leader's term. */
   readonly term: number;
+  /** The leader's ID. */
   readonly from: number;
+  /** The index of the last entry that the snapshot replaces. */
   readonly lastIncludedIndex: number;
+  /** The term of that entry. */
   readonly lastIncludedTerm: number;
-  /** The cluster version of the snapshot: see `SnapshotMeta`. */
+  /** The cluster version of the snapshot: see `SnapshotMeta`. @internal */
   readonly clusterVersion?: ClusterVersion;
+  /** @internal */
   readonly members?: Members;
+  /** The position of `data` in the snapshot, in bytes. */
   readonly offset: number;
+  /** The size of the whole snapshot, in bytes. */
   readonly totalSize: number;
+  /** Whether this is the last chunk. */
   readonly done: boolean;
+  /** The bytes of this chunk. */
   readonly data: Uint8Array;
 }
 
+/** The response to `InstallSnapshot`. */
 export interface InstallSnapshotReply {
+  /** Identifies the message. */
   readonly type: "InstallSnapshotReply";
+  /** The receiver's current term. */
   readonly term: number;
+  /** Whether the receiver has taken the chunk. */
   readonly accepted: boolean;
+  /** The offset in bytes at which the sender should continue. */
   readonly nextOffset: number;
 }
 

@@ -11,20 +11,24 @@ import type {
 
 /** The state recovered from a data directory when it was opened. */
 export interface RecoveredState {
+  /** The last saved term and vote. In a new directory, they are 0 and -1. */
   readonly hardState: HardState;
   /** The latest intact snapshot, or null. */
   readonly snapshot: SnapshotMeta | null;
   /**
    * The log consists of `evicted` followed by `entries`. It has all entries after the snapshot, and possibly earlier
-   * ones.
+   * ones. Fetch the evicted entries with `Persister.readEntries`.
    */
   readonly evicted?: EvictedEntries | undefined;
+  /** The end of the log, which is held in memory. */
   readonly entries: readonly LogEntry[];
-  /** The latest hint that reached the disk, if any. */
+  /** The latest hint that reached the disk, if any. @internal */
   readonly commitHint?: CommitHint | undefined;
 }
 
+/** What one call of `Persister.save` makes durable. */
 export interface SaveBatch {
+  /** The new term and vote, or null if they are unchanged. */
   readonly hardState: HardState | null;
   /** These overwrite any stored entries at or after the first entry's index. */
   readonly entries: readonly LogEntry[];
@@ -35,6 +39,7 @@ export type SnapshotKind = "local" | "received";
 
 /** A snapshot being written. It becomes visible to `openSnapshot` only after `commit`. */
 export interface SnapshotWriter {
+  /** The last log entry that the snapshot includes. */
   readonly meta: SnapshotMeta;
   /** Bytes written so far. */
   readonly size: number;
@@ -71,13 +76,13 @@ export interface DiskSpace {
 /**
  * Durable storage for one node's term, vote, log and snapshots.
  *
- * A failed write or fsync is fatal, and so is the loss of a file: nothing more is acknowledged, `Raft.onFailure` is called
+ * A failed write or fsync is fatal, and so is the loss of a file: nothing more is acknowledged, `onFailure` is called
  * once, and all later calls fail. The owner must stop the node.
  *
- * Implemented by `WalPersister`. The methods that `Raft` calls are not part of the public API.
+ * Implemented by `WalPersister`. Once you have passed it to `Raft.init`, only that `Raft` may write to it.
  */
 export interface Persister {
-  /** @internal */
+  /** What the directory held when it was opened, like the original's `ReadRaftState`. Later saves don't change it. */
   readonly recovered: RecoveredState;
   /** For other files in the data directory. It changes nothing once the directory is lost. @internal */
   readonly fs: StorageFs;
@@ -93,7 +98,7 @@ export interface Persister {
   readonly syncingMs: number;
   /** A counter that increases whenever WAL I/O makes progress. Used to detect a hung disk. @internal */
   readonly diskSteps: number;
-  /** Set by the owner. Called with the error that stopped the persister. @internal */
+  /** Set by the owner. Called with the error that stopped the persister. */
   onFailure: (error: Error) => void;
   /** @internal */
   readonly space: DiskSpace;
@@ -101,9 +106,10 @@ export interface Persister {
   onSpace: (space: DiskSpace) => void;
 
   /**
-   * Persists a batch. Batches become durable in call order, and those from the same tick share one write and fsync
-   * (group commit). `onDurable` is always called asynchronously.
-   * @internal
+   * Persists a batch, like the original's `SaveRaftState`. Batches become durable in call order, and those from the same
+   * tick share one write and fsync (group commit). `onDurable` is always called asynchronously. If the write fails,
+   * `onFailure` is called instead.
+   * @throws StorageError if the persister has failed or is closed, or MISUSE if the entries would leave a gap.
    */
   save(batch: SaveBatch, onDurable: () => void): void;
 
@@ -111,7 +117,6 @@ export interface Persister {
    * Reads consecutive entries, starting at `from` and ending at `through` or earlier. They must be durable. The result
    * has at least one entry and roughly `maxBytes` at most, but is empty if `from` has been compacted. A failed read or
    * a corrupt record is fatal, like a failed write.
-   * @internal
    */
   readEntries(from: number, through: number, maxBytes: number): Promise<readonly LogEntry[]>;
 
@@ -122,7 +127,7 @@ export interface Persister {
    */
   saveCommitHint(hint: CommitHint): void;
 
-  /** Starts a new snapshot file. At most one snapshot of each kind can be in progress. @internal */
+  /** Starts a new snapshot file. At most one snapshot of each kind can be in progress. */
   createSnapshot(meta: SnapshotMeta, kind: SnapshotKind): Promise<SnapshotWriter>;
   /** Opens the latest committed snapshot. Resolves to null if there is none. */
   openSnapshot(): Promise<SnapshotReader | null>;
@@ -130,13 +135,11 @@ export interface Persister {
   /**
    * Deletes the WAL segments that contain only entries up to `throughIndex`, which must not exceed `meta.index`. The
    * snapshot `meta` must be committed.
-   * @internal
    */
   compact(meta: SnapshotMeta, throughIndex: number): Promise<void>;
   /**
    * Clears the log after the received snapshot `meta` has been committed and accepted. The next saved entry must have
    * index `meta.index + 1`. Ordered with respect to `save` calls; resolves when the reset is durable.
-   * @internal
    */
   resetLog(meta: SnapshotMeta): Promise<void>;
 

@@ -87,7 +87,6 @@ const beginning = { index: 0, term: 0 };
 export class WalPersister implements Persister {
   /** A random ID generated with the data directory, and stored in each of its files. @internal */
   readonly storageId: Uint8Array;
-  /** @internal */
   readonly recovered: RecoveredState;
   /** @internal */
   readonly guard: DirectoryGuard;
@@ -188,12 +187,11 @@ export class WalPersister implements Persister {
     return this.#wal.bytes;
   }
 
-  /** @internal */
+  /** See `Persister.onFailure`. */
   get onFailure(): (error: Error) => void {
     return this.#latch.onFailure;
   }
 
-  /** @internal */
   set onFailure(handler: (error: Error) => void) {
     this.#latch.onFailure = handler;
     // Start watching for the loss of the directory only now, because without a handler it would go unreported.
@@ -216,14 +214,12 @@ export class WalPersister implements Persister {
     this.#reserve.onChange = handler;
   }
 
-  /** @throws StorageError if the persister has failed, or MISUSE if the entries are not contiguous. @internal */
   save(batch: SaveBatch, onDurable: () => void): void {
     this.#check();
     this.#wal.save(batch, onDurable);
     this.#snapshots.keepUpWith(batch.entries);
   }
 
-  /** @internal */
   async readEntries(from: number, through: number, maxBytes: number): Promise<LogEntry[]> {
     this.#check();
     return this.#wal.readEntries(from, through, maxBytes);
@@ -234,7 +230,6 @@ export class WalPersister implements Persister {
     if (this.#closing === null) this.#wal.saveCommitHint(hint);
   }
 
-  /** @internal */
   async createSnapshot(meta: SnapshotMeta, kind: SnapshotKind): Promise<SnapshotWriter> {
     this.#check();
     void this.#reserve.check();
@@ -246,14 +241,12 @@ export class WalPersister implements Persister {
     return this.#snapshots.openNewest();
   }
 
-  /** @internal */
   async compact(meta: SnapshotMeta, throughIndex: number): Promise<void> {
     this.#check();
     this.#assertSnapshotCommitted(meta);
     await this.#wal.compactThrough(Math.min(throughIndex, meta.index));
   }
 
-  /** @internal */
   async resetLog(meta: SnapshotMeta): Promise<void> {
     this.#check();
     this.#assertSnapshotCommitted(meta);

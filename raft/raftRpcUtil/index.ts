@@ -3,6 +3,15 @@
  * `NodeHandshake` authenticates their connections.
  * @module
  */
+export type {
+  AppendEntries,
+  AppendEntriesReply,
+  InstallSnapshot,
+  InstallSnapshotReply,
+  LogEntry,
+  RequestVote,
+  RequestVoteReply,
+} from "../core/types.js";
 export type { NodeCredentials } from "../handshake/nodeCredentials.js";
 export { NodeHandshake } from "../handshake/nodeHandshake.js";
 export type { NodeHandshakeOptions } from "../handshake/nodeHello.js";

@@ -122,7 +122,6 @@ export class RaftRpcUtil implements RaftPeer {
     return [channel, bulk];
   }
 
-  /** @internal */
   AppendEntries(
     request: AppendEntries,
     done: (reply: AppendEntriesReply | null) => void,
@@ -142,7 +141,6 @@ export class RaftRpcUtil implements RaftPeer {
     this.#channel.notify(this.#appendEntries, request, this.newController(this.callTimeoutMs(0)));
   }
 
-  /** @internal */
   RequestVote(request: RequestVote, done: (reply: RequestVoteReply | null) => void): void {
     this.#channel.callMethod(
       raftRpcMethods.RequestVote,
@@ -152,7 +150,6 @@ export class RaftRpcUtil implements RaftPeer {
     );
   }
 
-  /** @internal */
   InstallSnapshot(
     request: InstallSnapshot,
     done: (reply: InstallSnapshotReply | null) => void,
