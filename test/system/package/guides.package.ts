@@ -46,6 +46,8 @@ function testPage(file: string, scenario: Scenario, getShared?: () => Machines):
   testedPages.add(file);
   test.runIf(canRun)(`the commands of ${file} work`, async () => {
     const page = new Page(file);
+    // In an interactive zsh, the default shell of macOS, a pasted comment becomes arguments.
+    expect([...page.unused].filter((block) => /(^|\s)# /.test(block))).toEqual([]);
     await using created = getShared === undefined ? await Machines.create() : null;
     await scenario(page, created ?? getShared!());
     for (const text of Object.keys(exemptBlocks[file] ?? {})) page.shell(text);
@@ -131,7 +133,7 @@ testPage("README.md", async (page, { own }) => {
   const [server, clerk] = page.shell("dist/clerk/main.js").split("\n");
   const inPackage = "cd node_modules/mprpc-raft; KV_DATA_DIR=~/cluster";
   await own.start(`${inPackage} ${server}`).prints("kv get x");
-  await own.run(`${inPackage} ${clerk!.replace(" #", " -n 5 #")}`);
+  await own.run(`${inPackage} ${clerk} -n 5`);
 });
 
 testPage("docs/guides/tutorial.md", async (page, { own, nodes }) => {
