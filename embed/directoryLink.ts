@@ -72,6 +72,11 @@ export class DirectoryLink extends ClusterLink {
     this.stopping.addEventListener("abort", () => this.leaseHolder?.close());
   }
 
+  /** The secret that the start has validated. That of a later `startNode` call in this process is ignored. */
+  get secret(): WorkerOptions["secret"] {
+    return this.#config.options.secret;
+  }
+
   get role(): NodeRole {
     return this.route.thread === undefined ? "attached" : "owner";
   }

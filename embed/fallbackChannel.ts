@@ -40,6 +40,8 @@ export interface FallbackConfig {
 const checkIntervalMs = 50;
 /** It takes up to two checks to notice a waiting call, so a node that stalls for 500 ms fails its probe. */
 const maxProbeChecks = 8;
+/** After a bad probe, this many good ones in a row call off a move that has not happened yet. */
+const probesToStay = 3;
 /** The number of good probes in a row after which the calls return. It grows whenever they have to leave again soon. */
 const minGoodProbes = 20;
 const maxGoodProbes = 1_000;
@@ -191,7 +193,7 @@ export class FallbackChannel implements ServerChannel {
 
   #countProbe(isGood: boolean): void {
     if (isGood) this.#missingProbes = Math.max(0, this.#missingProbes - 1);
-    else this.#missingProbes = this.#current === this.#local ? minGoodProbes : this.#requiredProbes;
+    else this.#missingProbes = this.#current === this.#local ? probesToStay : this.#requiredProbes;
     this.#scheduleCheck();
   }
 
@@ -204,10 +206,12 @@ export class FallbackChannel implements ServerChannel {
     peer.call(ClusterMethods.ListMembers, {}, timeoutMs, (reply, failure) => {
       const wasBlocked = failure?.status === RpcStatus.DEADLINE_EXCEEDED && !this.#isLate(peer);
       this.#askedAt.delete(peer);
-      if (wasBlocked || this.#peers.get(peer.address) !== peer) return;
+      const isOverloaded = failure !== null && getRemedy(failure) === "wait";
+      if (wasBlocked || isOverloaded || this.#peers.get(peer.address) !== peer) return;
       const list = reply && readMembers(reply);
       if (list !== null && isFromLeader(list) && this.#isOwnCluster(list)) this.#useLeader(peer);
-      else if (peer === this.#current) this.#useLocalNode();
+      // Keep the connections, because another peer may be about to respond as the new leader.
+      else if (peer === this.#current) this.#moveTo(this.#local);
     });
   }
 

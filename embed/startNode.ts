@@ -104,7 +104,7 @@ export async function startNode(options: StartNodeOptions): Promise<EmbeddedNode
     () => new DirectoryLink({ options: resolved, log }),
   );
   const local = { ...settings, chooseLeaseId: member.leaseHolder?.chooseLeaseId };
-  return new EmbeddedNode(member, new LocalClerk(member.route, local, secret)).open(signal);
+  return new EmbeddedNode(member, new LocalClerk(member.route, local, member.secret)).open(signal);
 }
 
 /** Returns the running link with this identity, so that repeated calls in one process open nothing new. */

@@ -133,7 +133,11 @@ export class PendingRequests {
     const [shortage, loading] = [getShortage(), this.#getLoading()];
     // Name a local cause, because a plain timeout would suggest that the cluster has lost its quorum.
     if (shortage !== undefined) return RequestError.of("unavailable", shortage);
-    if (loading !== "") return RequestError.of("unavailable", `the node is ${loading}`);
+    if (loading !== "")
+      return RequestError.of(
+        "unavailable",
+        `the node is ${loading}; a write may still take effect`,
+      );
     const text = `the request timed out after ${this.#timeoutMs} ms (requestTimeoutMs); a write may still take effect`;
     return RequestError.of("timeout", text);
   }

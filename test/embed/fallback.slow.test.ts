@@ -64,7 +64,7 @@ test("a Clerk from a hot reload moves although it has never reached its node, du
   );
   pause();
   expect(await node.clerk.add("count", 1)).toBe(1);
-  expect(await (await start(plans[0]!)).clerk.add("count", 1)).toBe(2);
+  expect(await (await start({ ...plans[0]!, secret: "ignored" })).clerk.add("count", 1)).toBe(2);
   expect(await node.clerk.add("count", 1)).toBe(3);
 });
 

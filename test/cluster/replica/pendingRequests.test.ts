@@ -7,7 +7,10 @@ test.each([
   ["", { reason: "timeout" }],
   [
     "loading a snapshot (40%)",
-    { reason: "unavailable", message: "the node is loading a snapshot (40%)" },
+    {
+      reason: "unavailable",
+      message: "the node is loading a snapshot (40%); a write may still take effect",
+    },
   ],
 ])(
   "a timeout is blamed on the quorum only if the node has loaded its state: %j",
