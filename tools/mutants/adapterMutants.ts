@@ -3,6 +3,14 @@ import type { Mutant } from "./mutant.js";
 /** Covers the adapters and `register`. */
 export const adapterMutants: readonly Mutant[] = [
   {
+    name: "touch skips an earlier expiry",
+    breaks: "a session ends late",
+    layer: "adapters",
+    file: "clerk/adapters/expressSession.ts",
+    from: "extensionMs >= 0 &&",
+    to: "",
+  },
+  {
     name: "adapter keeps a long default timeout",
     breaks: "a web request waits for 30 s of an outage",
     layer: "adapters",

@@ -79,7 +79,11 @@ const suites: Readonly<Record<Layer, Readonly<Record<SuiteName, readonly string[
     rules: ["test/embed/fallbackChannel.test.ts"],
   },
   holder: { seeds: [], scenarios: [], rules: ["test/embed/leaseHolder.test.ts"] },
-  adapters: { seeds: [], scenarios: [], rules: ["test/clerk/adapters/limits.test.ts"] },
+  adapters: {
+    seeds: [],
+    scenarios: [],
+    rules: ["test/clerk/adapters/limits.test.ts", "test/clerk/adapters/expressSession.test.ts"],
+  },
   register: { seeds: [], scenarios: [], rules: ["test/clerk/recipes/register.slow.test.ts"] },
   replica: { seeds: [], scenarios: [], rules: ["test/embed/machine/stateMachine.slow.test.ts"] },
   watch: {
