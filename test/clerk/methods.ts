@@ -89,6 +89,7 @@ export const localMethods: Record<string, readonly string[]> = {
     "clock",
     "closed",
     "cork",
+    "awaitAtClose",
     "reserved",
     "namespace",
     "json",
