@@ -15,7 +15,17 @@ test("the package is small, and has no tests, tools or sources that the docs don
   const expected =
     /^(\w+\.md|LICENSE|package\.json|nodes\.conf|proto\/\w+\.proto|(dist|docs|examples)\/.*)$/;
   const others = installed.files.filter((file) => !expected.test(file));
-  expect(others.sort()).toEqual(["cluster/admin/apiTypes.ts", "test/README.md"]);
+  const described = [
+    "clerk",
+    "kvserver",
+    "raft",
+    "raft/persister",
+    "raft/raftRpcUtil",
+    "rpc",
+    "test",
+  ];
+  const readmes = described.map((directory) => `${directory}/README.md`);
+  expect(others.sort()).toEqual(["cluster/admin/apiTypes.ts", ...readmes].sort());
   const unwanted = /^(dist\/tools|dist\/test|docs\/site)\/|\.map$|\.test\.|node_modules/;
   expect(installed.files.filter((file) => unwanted.test(file))).toEqual([]);
   expect(installed.unpackedBytes).toBeLessThan(10_000_000);

@@ -1,6 +1,7 @@
 import { expect, test } from "vitest";
 import { MiB } from "../../../../lib/bytes.js";
 import { raftDefaults } from "../../../../raft/options.js";
+import { sampleCases } from "../../../support/thorough.js";
 import type { ServerCluster } from "../../servers/servers.js";
 import { healthyDisk, plainClients } from "../../servers/serverTuning.js";
 import type { SimClient } from "../../servers/simClient.js";
@@ -93,31 +94,37 @@ test("a node that keeps stalling is avoided for ever longer", () =>
     expect(scene.client.moves).toBeLessThan(10);
   }));
 
-test.each([50, 300, 1_000])("syncs of up to %i ms don't keep the calls moving", (maxSyncMs) =>
-  run(async (scene) => {
-    for (const { diskFaults } of scene.cluster.nodes)
-      diskFaults.tuning = { ...healthyDisk, minSyncMs: 1, maxSyncMs, waitChance: 0 };
-    await work(scene, 60_000);
-    expect(scene.client.moves).toBeLessThanOrEqual(maxSyncMs < 500 ? 0 : 8);
-  }),
+test.each(sampleCases([1_000, 300, 50]))(
+  "syncs of up to %i ms don't keep the calls moving",
+  (maxSyncMs) =>
+    run(async (scene) => {
+      for (const { diskFaults } of scene.cluster.nodes)
+        diskFaults.tuning = { ...healthyDisk, minSyncMs: 1, maxSyncMs, waitChance: 0 };
+      await work(scene, 60_000);
+      expect(scene.client.moves).toBeLessThanOrEqual(maxSyncMs < 500 ? 0 : 8);
+    }),
 );
 
-test.each([50, 120, 200])("a latency of %i ms does not keep the calls moving", (latencyMs) =>
-  run(
-    async (scene) => {
-      await work(scene, 100_000);
-      expect(scene.client.moves).toBeLessThan(10);
-    },
-    createLinks(100, latencyMs),
-  ),
+test.each(sampleCases([200, 120, 50]))(
+  "a latency of %i ms does not keep the calls moving",
+  (latencyMs) =>
+    run(
+      async (scene) => {
+        await work(scene, 100_000);
+        expect(scene.client.moves).toBeLessThan(10);
+      },
+      createLinks(100, latencyMs),
+    ),
 );
 
-test.each([10, 2])("large writes complete at %i Mbit/s, although they delay the probes", (mbits) =>
-  run(
-    async ({ client }) => {
-      for (const key of "ab") await client.put(key, "v".repeat(4e6));
-      expect(client.moves).toBeLessThanOrEqual(4);
-    },
-    createLinks(mbits, 1),
-  ),
+test.each(sampleCases([2, 10]))(
+  "large writes complete at %i Mbit/s, although they delay the probes",
+  (mbits) =>
+    run(
+      async ({ client }) => {
+        for (const key of "ab") await client.put(key, "v".repeat(4e6));
+        expect(client.moves).toBeLessThanOrEqual(4);
+      },
+      createLinks(mbits, 1),
+    ),
 );
