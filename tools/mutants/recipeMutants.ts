@@ -75,7 +75,7 @@ export const recipeMutants: readonly Mutant[] = [
   {
     name: "losses unlimited",
     breaks: "one job kills more than `maxLosses` processes",
-    layer,
+    layer: "jobs",
     file: fate,
     from: "losses >= limits.maxLosses",
     to: "false",

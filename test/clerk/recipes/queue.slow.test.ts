@@ -515,3 +515,22 @@ test("a long backlog runs in order, despite corrupt keys and a producer whose cl
   await eventually("all valid jobs", async () => seen.length === 1_198);
   expect(seen).toEqual([...ids.keys()].slice(2));
 });
+
+test("a job whose worker has vanished maxLosses times is not run again", async () => {
+  const cluster = await startCluster();
+  const queue = new Queue<string>(cluster.clerk(), "q");
+  await queue.enqueue("poison");
+  for (let losses = 0; losses < 2; losses++) {
+    const { clerk, cut } = await connectFragile(cluster);
+    const options = { ttlMs: 600_000, onError() {} };
+    await new Promise((started) => {
+      new Queue(clerk, "q").work(({ signal }) => (started(null), once(signal, "abort")), options);
+    });
+    cut();
+    await cluster.advanceTime(2 * options.ttlMs);
+  }
+  const next = new Promise((resolve) => {
+    queue.work(() => resolve("a third run"), { onDeadLetter: resolve, onError() {} });
+  });
+  expect(await next).toMatchObject({ message: "poison", attempts: 2 });
+});
