@@ -17,25 +17,29 @@ const workloads = { "/": "Sessions", "/limited": "With a rate limit", "/due": "E
 
 type Instance = Awaited<ReturnType<typeof startInstance>>;
 
-/** Logs the visitors in, and writes a script that makes wrk cycle through them. */
 async function startInstance(backend: Backend) {
   const program = new URL("pagesProcess.js", import.meta.url);
   const child = supervise(fork(program, [JSON.stringify(backend)], { silent: true }));
   const url = `http://${host}:${await receiveMessage<number>(child)}`;
-  const cookies: string[] = [];
-  while (cookies.length < visitorsPerInstance) {
+  return { child, url, script: path.join(await createDir(), "visitors.lua") };
+}
+
+/** Logs new visitors in, and writes the script that makes wrk cycle through them. */
+async function logIn({ url, script }: Instance): Promise<void> {
+  const getCookie = async (): Promise<string> => {
     const response = await fetch(`${url}/login`);
     await response.text();
-    cookies.push(`"${response.headers.get("set-cookie")!.split(";")[0]}"`);
-  }
-  const script = path.join(await createDir(), "visitors.lua");
+    return `"${response.headers.get("set-cookie")!.split(";")[0]}"`;
+  };
+  const cookies: string[] = [];
+  while (cookies.length < visitorsPerInstance)
+    cookies.push(...(await Promise.all(Array.from({ length: 20 }, getCookie))));
   const lua = `cookies, n = {${cookies.join()}}, 0
     function request()
       n = n % #cookies + 1
       return wrk.format(nil, nil, {cookie = cookies[n], visitor = wrk.port .. "." .. n})
     end`;
   await writeFile(script, lua);
-  return { child, url, script };
 }
 
 async function startOurs(count: number): Promise<Instance[]> {
@@ -75,9 +79,13 @@ export async function measure({ rounds, scale }: Plan): Promise<Row[]> {
       { name: "Redis", instances: await startOnRedis(count, []) },
       { name: "Redis with syncs", instances: await startOnRedis(count, syncFlags) },
     ];
+    const all = targets.flatMap(({ instances }) => instances);
+    await Promise.all(all.map(logIn));
     for (const [route, name] of Object.entries(workloads)) {
       for (const { instances } of targets) await visit(instances, route, 32, seconds * count);
       for (const connections of [32, 1]) {
+        // Otherwise all sessions could turn a minute old in one short measurement, which would then consist of renewals.
+        await Promise.all(all.map(logIn));
         const title = `${name}, ${count} × ${connections}`;
         rows.push(
           await measureRounds(title, targets, rounds, (it) =>
@@ -86,7 +94,7 @@ export async function measure({ rounds, scale }: Plan): Promise<Row[]> {
         );
       }
     }
-    for (const { child } of targets.flatMap(({ instances }) => instances)) await stopProcess(child);
+    for (const { child } of all) await stopProcess(child);
   }
   return rows;
 }
