@@ -181,7 +181,7 @@ export class PublicHandle extends EventEmitter<NodeEvents> {
   }
 
   /** Called once: before the node is closed, while it still serves requests, or after it has failed. */
-  protected async closeClients(_failure: Error | undefined): Promise<void> {}
+  protected async closeClients(_nodeStopping: AbortSignal, _failure?: Error): Promise<void> {}
 
   /** Releases whatever would keep this object from being garbage collected. */
   protected suspendClients(): void {}
@@ -227,7 +227,7 @@ export class PublicHandle extends EventEmitter<NodeEvents> {
     // The clients and the snapshot share one limit, so that `close` ends well before `docker stop` kills the process.
     const flushDeadline = performance.now() + maxFlushMs;
     try {
-      await this.closeClients(this.#failure);
+      await this.closeClients(this.#link.stopping, this.#failure);
       if (this.#failure === undefined)
         await this.#link.unsubscribe(this.#subscriber, flushDeadline);
     } finally {

@@ -135,23 +135,21 @@ export class EmbeddedNode extends PublicHandle {
    * Leases and locks are renewed from the application's thread, so they expire if it blocks for about their TTL.
    */
   readonly clerk: Clerk;
-  readonly #nodeStopping: AbortSignal;
 
   /** @internal */
   constructor(link: ClusterLink, clerk: Clerk) {
     super(link);
     this.clerk = clerk;
-    this.#nodeStopping = link.stopping;
     nodesByCalls.set(getInternals(clerk).calls, this);
   }
 
-  protected override closeClients(): Promise<void> {
+  protected override closeClients(nodeStopping: AbortSignal): Promise<void> {
     const closing = this.clerk.close();
     // A node that stops before its Clerk is closed has failed, so waiting for the writes would be in vain.
     const listener = { onAbort: () => getInternals(this.clerk).calls.close() };
-    if (this.#nodeStopping.aborted) listener.onAbort();
-    listenToAbort(this.#nodeStopping, listener);
-    return closing.finally(() => stopListeningToAbort(this.#nodeStopping, listener));
+    if (nodeStopping.aborted) listener.onAbort();
+    listenToAbort(nodeStopping, listener);
+    return closing.finally(() => stopListeningToAbort(nodeStopping, listener));
   }
 
   protected override wakeClients(): void {

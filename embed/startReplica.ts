@@ -103,7 +103,6 @@ export class Replica<Command, Result>
 {
   readonly #machine: ReplicatedMachine<Command, Result>;
   readonly #proposals = new Set<Promise<Result>>();
-  readonly #nodeStopping: AbortSignal;
 
   /** @internal */
   constructor(options: StartReplicaOptions<Command, Result>, resolved: WorkerOptions) {
@@ -120,7 +119,6 @@ export class Replica<Command, Result>
     });
     super(link);
     this.#machine = machine;
-    this.#nodeStopping = link.stopping;
   }
 
   propose(command: Command, options?: ReplicaCallOptions): Promise<Result> {
@@ -133,9 +131,9 @@ export class Replica<Command, Result>
     return keepProcessAlive(this.#machine.readBarrier(options));
   }
 
-  protected override async closeClients(failure: Error | undefined): Promise<void> {
+  protected override async closeClients(nodeStopping: AbortSignal, failure?: Error): Promise<void> {
     if (this.#proposals.size > 0)
-      await settleWithin(realEnvironment, maxFlushMs, this.#proposals, this.#nodeStopping);
+      await settleWithin(realEnvironment, maxFlushMs, this.#proposals, nodeStopping);
     this.#machine.close(failure);
   }
 }

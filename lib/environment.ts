@@ -1,4 +1,5 @@
 import { randomBytes } from "node:crypto";
+import { listenToAbort, stopListeningToAbort } from "./abortListeners.js";
 import { tick } from "./tick.js";
 import {
   clearImmediate,
@@ -83,11 +84,12 @@ export function settleWithin(
   return new Promise((resolve) => {
     const finish = (): void => {
       cancelTimer();
-      signal?.removeEventListener("abort", finish);
+      if (signal !== undefined) stopListeningToAbort(signal, listener);
       resolve();
     };
     const cancelTimer = environment.setTimer(ms, finish);
-    signal?.addEventListener("abort", finish);
+    const listener = { onAbort: finish };
+    if (signal !== undefined) listenToAbort(signal, listener);
     if (signal?.aborted) finish();
     void Promise.allSettled(promises).then(finish);
   });
