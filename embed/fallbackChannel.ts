@@ -40,6 +40,11 @@ export interface FallbackConfig {
 const checkIntervalMs = 50;
 /** It takes up to two checks to notice a waiting call, so a node that stalls for 500 ms fails its probe. */
 const maxProbeChecks = 8;
+/**
+ * While the node is not in doubt, a linearizable read that began this recently stands in for a probe's own. A node confirms one
+ * batch of reads at a time, so between distant members, every probe would otherwise delay the next read by a round trip.
+ */
+const maxProbeAgeMs = 250;
 /** After a bad probe, this many good ones in a row call off a move that has not happened yet. */
 const probesToStay = 3;
 /** The number of good probes in a row after which the calls return. It grows whenever they have to leave again soon. */
@@ -168,7 +173,7 @@ export class FallbackChannel implements ServerChannel {
     if (this.#missingProbes === 0 && !hasCallWaited) this.#useLocalNode();
     const isInDoubt = this.#missingProbes > 0 || this.#current !== this.#local;
     const hasTrouble = hasCallWaited || this.#hasCallFailed;
-    if (hasTrouble || isInDoubt) this.#probe();
+    if (hasTrouble || isInDoubt) this.#probe(isInDoubt ? 0 : maxProbeAgeMs);
     if (hasTrouble && isInDoubt)
       for (const address of new Set([...membership.peers, ...this.#peers.keys()]))
         this.#poll(this.#peers.get(address) ?? this.#connect(address));
@@ -179,11 +184,11 @@ export class FallbackChannel implements ServerChannel {
   }
 
   /** A linearizable read of no keys completes only if the node has a leader, and has applied what that has committed. */
-  #probe(): void {
+  #probe(maxAgeMs: number): void {
     const local = this.#local;
     if (this.#askedAt.has(local)) return;
     this.#askedAt.set(local, this.#checkCount);
-    local.read({ anyNode: true }, clerkDefaults.timeoutMs, (reply, failure) => {
+    local.read({ anyNode: true, maxAgeMs }, clerkDefaults.timeoutMs, (reply, failure) => {
       // A rejection, such as overload or a denied permission, is a response. Moving must not be a way around it.
       const hasResponded = failure === null ? isServed(reply) : getRemedy(failure) !== "nextNode";
       this.#countProbe(hasResponded && !this.#isLate(local));

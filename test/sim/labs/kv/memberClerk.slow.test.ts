@@ -117,6 +117,18 @@ test.each(sampleCases([200, 120, 50]))(
     ),
 );
 
+test.each([60, 80, 110])("probes don't delay reads, with a round trip of %i ms", (roundTripMs) =>
+  run(
+    async ({ cluster: { clock }, client }) => {
+      const [start, count] = [clock.now, 50];
+      for (let done = 0; done < count; done++) await client.get("first");
+      // One round trip confirms the read. The simulator adds another, between the Clerk and its own node.
+      expect((clock.now - start) / count / roundTripMs).toBeLessThan(2.2);
+    },
+    createLinks(100, roundTripMs / 2),
+  ),
+);
+
 test.each(sampleCases([2, 10]))(
   "large writes complete at %i Mbit/s, although they delay the probes",
   (mbits) =>
