@@ -21,7 +21,7 @@ export class LinearizableReads {
     this.#now = now;
   }
 
-  /** False from startup until a `whenRecent` call has confirmed that the node has caught up. */
+  /** False from startup until a read has confirmed that the node has caught up. */
   get hasCaughtUp(): boolean {
     return this.#upToDate.index > 0;
   }
@@ -75,9 +75,13 @@ export class LinearizableReads {
   }
 
   #confirmWithQuorum(serve: (isLeader: boolean) => void): void {
+    const atMs = this.#now();
     this.#raft.readIndex((index) => {
-      if (index < 0) serve(false);
-      else this.#state.whenApplied(index, () => serve(true));
+      if (index < 0) return serve(false);
+      this.#state.whenApplied(index, () => {
+        this.#upToDate = { index: this.#state.lastApplied, atMs };
+        serve(true);
+      });
     });
   }
 }

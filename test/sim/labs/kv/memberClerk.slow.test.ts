@@ -14,6 +14,8 @@ interface Scene {
   readonly cluster: ServerCluster;
   readonly own: SimServer;
   readonly client: SimClient;
+  /** Those of all members, including the leader. */
+  readonly clients: readonly SimClient[];
 }
 
 function run(scenario: (scene: Scene) => Promise<void>, links = createLinks(1_000, 0.2)) {
@@ -24,7 +26,7 @@ function run(scenario: (scene: Scene) => Promise<void>, links = createLinks(1_00
     const leader = await waitForLeader(cluster);
     const own = cluster.nodes.find((server) => server !== leader)!;
     await clients[own.id]!.put("first", "");
-    await scenario({ cluster, own, client: clients[own.id]! });
+    await scenario({ cluster, own, client: clients[own.id]!, clients });
   });
 }
 
@@ -119,11 +121,14 @@ test.each(sampleCases([200, 120, 50]))(
 
 test.each([60, 80, 110])("probes don't delay reads, with a round trip of %i ms", (roundTripMs) =>
   run(
-    async ({ cluster: { clock }, client }) => {
-      const [start, count] = [clock.now, 50];
-      for (let done = 0; done < count; done++) await client.get("first");
-      // One round trip confirms the read. The simulator adds another, between the Clerk and its own node.
-      expect((clock.now - start) / count / roundTripMs).toBeLessThan(2.2);
+    async ({ cluster: { clock }, clients }) => {
+      for (const client of clients) {
+        await client.get("first");
+        const [start, count] = [clock.now, 50];
+        for (let done = 0; done < count; done++) await client.get("first");
+        // One round trip confirms the read. The simulator adds another, between the Clerk and its own node.
+        expect((clock.now - start) / count / roundTripMs).toBeLessThan(2.12);
+      }
     },
     createLinks(100, roundTripMs / 2),
   ),
