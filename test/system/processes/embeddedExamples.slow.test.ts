@@ -211,11 +211,14 @@ test("webApp.ts keeps the guarantees of all recipes under kills, pauses and part
     Math.max(...orders.map(({ value }) => orders.filter((it) => it.value === value).length)),
   ).toBe(5);
   expect(load.limited).toBeGreaterThan(0);
-  const tokens = (await readAll("event/"))
-    .sort((a, b) => a.revision - b.revision)
-    .map(({ key }) => Number.parseInt(key, 10));
+  // If the monitor ran on neither the killed nor the paused instance, its first successor starts only after the outage.
+  const tokens = await eventually("an event from a second monitor", async () => {
+    const found = (await readAll("event/"))
+      .sort((a, b) => a.revision - b.revision)
+      .map(({ key }) => Number.parseInt(key, 10));
+    return new Set(found).size > 1 && found;
+  });
   expect(tokens).toEqual(tokens.toSorted((a, b) => a - b));
-  expect(new Set(tokens).size).toBeGreaterThan(1);
   for (const instance of instances.slice(0, 2)) await stop(instance);
   const ticks = instances.flatMap(getTicks);
   expect(ticks).toEqual([...new Set(ticks)]);
