@@ -97,9 +97,8 @@ test("an owner that hangs is named in every error, and keeps the node", async ()
   owner.child.kill("SIGSTOP");
   onTestFinished(() => void owner.child.kill("SIGCONT"));
   const name = `process ${owner.child.pid}`;
-  expect(
-    (await runProgram(`await startNode(${JSON.stringify({ dataDir })})`).result()).err,
-  ).toContain(name);
+  const late = runProgram(`console.log((await startNode(${JSON.stringify({ dataDir })})).role)`);
+  expect(await late.result()).toEqual({ code: 1, out: "", err: expect.stringContaining(name) });
   const soon = { timeoutMs: 500 };
   for (const { clerk } of [node, unused]) {
     await expect(clerk.get("x", soon)).rejects.toThrow(name);
