@@ -4,7 +4,7 @@ import { readFileSync } from "node:fs";
 import { writeFile } from "node:fs/promises";
 import path from "node:path";
 import { expect } from "vitest";
-import { eventually } from "../../support/eventually.js";
+import { waitTimeoutMs } from "../../support/eventually.js";
 import { hasTool } from "../../support/tools.js";
 import { tempDir } from "../../support/tempDir.js";
 
@@ -24,7 +24,7 @@ export async function expectAlerts(page: string, expected: readonly string[]): P
   if (!hasPromtool) return;
   let alerts: readonly string[] = [];
   let last = "";
-  const areExpected = async (): Promise<boolean> => {
+  const scrapeAlerts = async (): Promise<readonly string[]> => {
     const metrics = await fetch(new URL("metrics", page));
     const series = toSeries(await metrics.text(), rulesText, 130);
     const text = JSON.stringify(series);
@@ -34,10 +34,10 @@ export async function expectAlerts(page: string, expected: readonly string[]): P
         (name) => expected.includes(name) || !loadRelatedAlerts.has(name),
       );
     last = text;
-    return alerts.join() === expected.join();
+    return alerts;
   };
-  await eventually("the alerts", areExpected).catch(() => {});
-  expect(alerts).toEqual(expected);
+  // This also retries a failed scrape: a node at its connection limit resets a kept-alive connection after 5 s.
+  await expect.poll(scrapeAlerts, { timeout: waitTimeoutMs, interval: 100 }).toEqual(expected);
 }
 
 interface Series {
