@@ -120,6 +120,14 @@ export const readMutants: readonly Mutant[] = [
     to: "atMs: this.#now() };",
   },
   {
+    name: "staleness measured from the quorum",
+    breaks: "a leader measures staleness from its followers' replies instead of its request",
+    layer: "server",
+    file: "cluster/replica/linearizableReads.ts",
+    from: "lastApplied, atMs };",
+    to: "lastApplied, atMs: this.#now() };",
+  },
+  {
     name: "lease read of any term",
     breaks: "a value that was read under a lease of an earlier term is still valid in a later one",
     layer,

@@ -44,3 +44,23 @@ test("a stale read is served immediately within its staleness bound", () => {
   read(100);
   expect(waiting).toHaveLength(1);
 });
+
+test("a leader's quorum read bounds the staleness from when it asked its followers", () => {
+  let nowMs = 1000;
+  const unconfirmed: ((index: number) => void)[] = [];
+  const state = { lastApplied: 7, whenApplied: (_index: number, serve: () => void) => serve() };
+  const raft = {
+    leaseRead: () => null,
+    readIndex: (done: (index: number) => void) => void unconfirmed.push(done),
+  };
+  const reads = new LinearizableReads(raft as unknown as Raft, state, () => nowMs);
+  reads.whenUpToDate(() => {});
+  // Another leader may be elected, and accept writes, while the replies are in transit.
+  nowMs += 60;
+  unconfirmed.pop()!(7);
+
+  const ages: (number | undefined)[] = [];
+  for (const maxAgeMs of [59, 60]) reads.whenRecent(maxAgeMs, (age) => ages.push(age));
+  expect(ages).toEqual([60]);
+  expect(unconfirmed).toHaveLength(1);
+});
