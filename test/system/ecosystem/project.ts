@@ -24,14 +24,7 @@ export function shareProject(...packages: string[]): string {
       dir,
     ]);
     await writeFile(path.join(dir, "package.json"), '{ "type": "module" }');
-    const flags = [
-      "--no-audit",
-      "--no-fund",
-      "--prefer-offline",
-      "--ignore-scripts",
-      "--prefix",
-      dir,
-    ];
+    const flags = ["--no-audit", "--no-fund", "--ignore-scripts", "--prefix", dir];
     await execute("npm", ["install", ...flags, path.join(dir, stdout.trim()), ...packages]);
     await copyApplications(dir);
   }, installTimeoutMs);

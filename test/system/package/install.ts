@@ -40,7 +40,7 @@ export default async function install(vitest: TestProject): Promise<() => Promis
   const [project, prefix] = [path.join(dir, "project"), path.join(dir, "global")];
   await mkdir(project);
   await writeFile(path.join(project, "package.json"), '{ "type": "module" }');
-  const installing = ["install", "--no-audit", "--no-fund", "--prefer-offline", tarball];
+  const installing = ["install", "--no-audit", "--no-fund", tarball];
   const [{ stderr }] = await Promise.all([
     execute("npm", [...installing, "--prefix", project]),
     execute("npm", [...installing, "--prefix", prefix, "-g", "@peculiar/x509", "reflect-metadata"]),

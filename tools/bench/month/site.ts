@@ -59,7 +59,7 @@ export class Site {
       (name) => `${name}@${devDependencies[name]}`,
     );
     fs.writeFileSync(path.join(this.dir, "package.json"), "{}");
-    await this.run("npm", "install", "--prefer-offline", "--no-audit", `./${tarball}`, ...packages);
+    await this.run("npm", "install", "--no-audit", `./${tarball}`, ...packages);
   }
 
   async run(program: string, ...args: string[]): Promise<void> {
