@@ -13,7 +13,7 @@ import {
   type IncidentName,
   type Scenario,
 } from "../../support/incidents.js";
-import { waitTimeoutMs } from "../../support/eventually.js";
+import { eventually, waitTimeoutMs } from "../../support/eventually.js";
 import { runInTerminal } from "../../support/terminal.js";
 import { expectAlerts } from "./alerts.js";
 import { expectDashboardData } from "./dashboard.js";
@@ -57,9 +57,12 @@ async function expectSymptoms(
   const flags = existsSync(cluster.certs()) ? ["--certs", cluster.certs("me")] : [];
   // While the admin UI is open, the node polls its peers every second.
   const opened = browser === null ? null : await openPage(browser, address);
-  const runDoctor = async (): Promise<string> =>
-    (await runInTerminal(doctor, ["-f", cluster.nodesFile, ...flags])).out;
-  await expect.poll(runDoctor, { timeout: waitTimeoutMs, interval: 100 }).toMatch(signs.doctor);
+  let said = "";
+  await eventually("doctor to report the cause", async () => {
+    said = (await runInTerminal(doctor, ["-f", cluster.nodesFile, ...flags])).out;
+    return signs.doctor.test(said);
+  }).catch(() => {});
+  expect(said).toMatch(signs.doctor);
   await expectAlerts(address, signs.alerts);
   if (opened === null) return;
   const { page, warnings } = opened;
