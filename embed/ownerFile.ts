@@ -129,7 +129,10 @@ function readUntrusted(file: string): OwnerFile {
     const isLock = /^(lock\.\d+\.[\da-f]+~|mprpc-raft-[\da-f]+)$/.test(owner.socketName);
     const isToken = typeof owner.token === "string" && /^[\da-f]{64}$/.test(owner.token);
     const socket = path.join(file, "..", owner.socketName);
-    const isLink = isLock && fs.lstatSync(socket, { throwIfNoEntry: false })?.isSymbolicLink();
+    // After a stat of a socket without `bigint`, the application's next `require` would stop resolving symbolic links,
+    // because `realpathSync` consults the result of the last such call.
+    const isLink =
+      isLock && fs.lstatSync(socket, { bigint: true, throwIfNoEntry: false })?.isSymbolicLink();
     if (isPrintable && isLock && isToken && !isLink) return owner;
     throw new SyntaxError("invalid field");
   } finally {
