@@ -2,14 +2,14 @@ import { readdirSync, readFileSync } from "node:fs";
 import path from "node:path";
 import { expect, test } from "vitest";
 
-test("package.json pins an exact version of each dependency", () => {
-  const { dependencies, devDependencies } = JSON.parse(readFileSync("package.json", "utf8")) as {
-    readonly dependencies: Record<string, string>;
-    readonly devDependencies: Record<string, string>;
-  };
-  const versions = Object.entries({ ...dependencies, ...devDependencies });
+test.each([
+  ["dependencies", "a caret range", /^\^\d+\.\d+\.\d+$/],
+  ["devDependencies", "an exact version", /^\d+\.\d+\.\d+$/],
+])("each of the %s has %s", (kind, _, pattern) => {
+  const manifest = JSON.parse(readFileSync("package.json", "utf8")) as Record<string, object>;
+  const versions = Object.entries(manifest[kind]!);
   expect(versions.length).toBeGreaterThan(0);
-  expect(versions.filter(([, version]) => !/^\d+\.\d+\.\d+$/.test(version))).toEqual([]);
+  expect(versions.filter(([, version]) => !pattern.test(version))).toEqual([]);
 });
 
 const getPart = (file: string): string => file.split(/[/.]/)[0]!;
