@@ -105,8 +105,12 @@ export const renewalsFailed = "the cluster was unavailable";
 /** Copies an error that background work has created, so that it gets the stack of the caller that awaits it. */
 export function rethrow(error: unknown): never {
   if (!(error instanceof ClerkError)) throw error;
-  const { code, message } = error;
-  throw new ClerkError(code, message.slice(`${clerkErrorCodes[code]}: `.length), error);
+  throw new ClerkError(error.code, getExplanation(error), error);
+}
+
+/** Returns the error's message without the prefix of its code. */
+export function getExplanation({ code, message }: ClerkError): string {
+  return message.slice(`${clerkErrorCodes[code]}: `.length);
 }
 
 /** Whether a revision was compacted, or was lost when an older backup was restored. */

@@ -6,7 +6,7 @@
 import { isDeepStrictEqual } from "node:util";
 import session, { type SessionData } from "express-session";
 import { type CallOptions, type Clerk, type Key, type KeyValue, type Namespace } from "../index.js";
-import { checkOptions, checkInteger } from "../clerkError.js";
+import { checkOptions, checkInteger, ClerkError, getExplanation } from "../clerkError.js";
 import { scan } from "../scan.js";
 import type { OptionNames } from "../../lib/optionNames.js";
 import { nextTick, performance } from "../../lib/timers.js";
@@ -46,7 +46,7 @@ const maxDriftMs = 100;
  * app.use(session({ store: new ClerkStore(clerk), secret, resave: false, saveUninitialized: false }));
  * ```
  *
- * The cluster deletes expired sessions automatically.
+ * The cluster deletes expired sessions automatically. Errors never contain a session ID.
  */
 export class ClerkStore extends session.Store {
   readonly #limits: CallOptions;
@@ -173,6 +173,19 @@ function splitCookie(cookie: SessionData["cookie"] | undefined) {
   return { expiresMs: new Date(expires ?? 0).getTime(), maxAgeMs: originalMaxAge ?? 0, attributes };
 }
 
+/**
+ * Express logs errors, and a session ID is a credential. Drops `key` and `cause`, and all quoted words of the message,
+ * because the error of a batch may also quote the key of another session.
+ */
+function hideKeys(error: ClerkError): Error {
+  // `instanceof` would fail if a bundler has put the Clerk into another copy of this package.
+  if (error.name !== "ClerkError") return error;
+  const explanation = getExplanation(error)
+    .replace(JSON.stringify(error.key ?? ""), "<session>")
+    .replaceAll(/(?<!user )"\S+"/g, "<session>");
+  return new ClerkError(error.code, explanation, { mayHaveHappened: error.mayHaveHappened });
+}
+
 /** Calls `done` outside the promise chain, so that an exception it throws is not swallowed. */
 function toCallback<Result>(
   result: Promise<Result>,
@@ -180,6 +193,6 @@ function toCallback<Result>(
 ): void {
   result.then(
     (value) => nextTick(() => done?.(null, value)),
-    (error: unknown) => nextTick(() => done?.(error)),
+    (error: ClerkError) => nextTick(() => done?.(hideKeys(error))),
   );
 }

@@ -124,7 +124,7 @@ test("expired and malformed sessions are not served", async () => {
   await cluster.clerk().put("odd/expired", JSON.stringify(rolling("Grace", -1)));
   await cluster.clerk().put("odd/malformed", "{");
   expect(await store.get!("expired")).toBe(null);
-  await expect(store.get!("malformed")).rejects.toThrow("odd/malformed");
+  await expect(store.get!("malformed")).rejects.toThrow("failed to decode value: key <session>");
   expect(Object.keys((await store.all!()) as object)).toEqual(["a"]);
 });
 

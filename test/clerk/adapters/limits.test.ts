@@ -1,5 +1,5 @@
 import { setTimeout as sleep } from "node:timers/promises";
-import { promisify } from "node:util";
+import { inspect, promisify } from "node:util";
 import type { SessionData } from "express-session";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { RateLimitStore } from "../../../clerk/adapters/expressRateLimit.js";
@@ -34,6 +34,30 @@ test("every operation of every adapter gives up during an outage", async () => {
   ]);
   const code = expect.stringMatching(/TIMEOUT|UNREACHABLE/);
   for (const result of results) expect(result).toMatchObject({ reason: { code } });
+});
+
+test("the session store's errors contain no session ID", async () => {
+  const cluster = await startCluster();
+  const [clerk, id] = [cluster.clerk(), 'SECRET "SECRET" ü SECRET'];
+  await clerk.put(`session/${id}`, "{");
+  const patient = new ClerkStore(clerk, { timeoutMs: Infinity });
+  const errors = [
+    await new Promise((done) => patient.get(id, done)),
+    await new Promise((done) => patient.set(id, { ...session, big: 1n } as never, done)),
+  ];
+  await cluster.stop(0);
+  const store = new ClerkStore(clerk, { timeoutMs: 20 });
+  for (const name of ["get", "destroy"] as const)
+    errors.push(await new Promise((done) => store[name](id, done)));
+  for (const name of ["set", "touch"] as const)
+    errors.push(await new Promise((done) => store[name](id, session, done)));
+  for (const error of errors) {
+    expect(error).toMatchObject({
+      name: "ClerkError",
+      message: expect.stringContaining("<session>"),
+    });
+    expect(inspect(error, { depth: null })).not.toContain("SECRET");
+  }
 });
 
 function spyOnReads() {

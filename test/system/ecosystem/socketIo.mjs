@@ -37,6 +37,9 @@ async function startInstance() {
 const instances = await Promise.all([0, 1, 2].map(startInstance));
 while ((await instances[0].server.fetchSockets()).length < 3) await sleep(100);
 
+// The receivers can't encode this message, because its prototype becomes a Buffer on the way.
+instances[0].server.emit("odd", Object.fromEntries([["__proto__", Buffer.from("x")]]));
+
 let failover;
 for (const n of numbers) {
   for (const [sender, { server }] of instances.entries())

@@ -513,10 +513,21 @@ testPage("docs/guides/adapters.md", async (page, { own }) => {
   for (const count of [1, 2]) {
     await own.start(page.shell("node app.mjs")).prints("listening");
     expect(await own.run("curl -s -b cookies -c cookies localhost:8080")).toBe(`view ${count}\n`);
+    // A client without cookies runs into the limit, which does not affect the existing session.
+    expect(await own.run("curl -s 'localhost:8080/?[1-100]'")).toContain("Too many requests");
     await own.stop();
   }
   own.write("cache.mjs", cache!);
   expect(await own.run("node cache.mjs")).toBe(page.code("text")[0]);
+});
+
+testPage("docs/guides/admin-ui.md", async (page, { own }) => {
+  own.write("app.mjs", `${page.code("js")[0]!} await node.ready(); console.log("ready");`);
+  await own
+    .start("npm install mprpc-raft; KV_SECRET=$(openssl rand -hex 32) node app.mjs")
+    .prints("ready");
+  expect(await own.run("curl -si 127.0.0.1:7200/api/keys")).toContain("HTTP/1.1 401");
+  expect(await own.run(page.shell("admin link"))).toContain("http://127.0.0.1:7200/");
 });
 
 testPage("docs/guides/rpc.md", async (page, { own }) => {
