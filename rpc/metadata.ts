@@ -170,12 +170,18 @@ function getSeparator(name: string): string {
   return name === "cookie" ? "; " : ", ";
 }
 
+/** What each byte of a cookie becomes. */
+const cookieEscapes = Array.from({ length: 256 }, (_, byte) => {
+  const character = String.fromCharCode(byte).replace("\t", " ");
+  return textPattern.test(character) ? character : `%${byte.toString(16).padStart(2, "0")}`;
+});
+
 /** Percent-encodes the bytes that metadata can't hold. Browsers send them, and cookie parsers decode the result. */
 function escapeCookies(value: string): string {
-  return value
-    .replaceAll("\t", " ")
-    .replace(/[^ -~]/g, (byte) => `%${Buffer.from(byte, "latin1").toString("hex")}`)
-    .trim();
+  if (textPattern.test(value)) return value.trim();
+  let escaped = "";
+  for (const byte of Buffer.from(value, "latin1")) escaped += cookieEscapes[byte]!;
+  return escaped.trim();
 }
 
 /** Encodes as unpadded base64, as gRPC recommends. */
@@ -244,8 +250,10 @@ export function readMetadata(headers: readonly string[]): MetadataFields {
       else if (textPattern.test(value)) fields.push(name, value.trim());
       continue;
     }
-    // A proxy may have joined several values with commas, which base64 does not contain.
-    for (const part of value.split(",")) {
+    // A proxy may have joined several values with commas, which base64 does not contain. One surplus value is
+    // enough for `checkEntryCount`, so don't split off thousands.
+    const maxParts = Math.max(0, rpcLimits.maxHeaderEntries - fields.length / 2) + 1;
+    for (const part of value.split(",", maxParts)) {
       const digits = stripPadding(part.trim());
       if (digits !== null) fields.push(name, digits);
     }

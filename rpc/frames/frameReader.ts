@@ -27,6 +27,8 @@ const found: VarintResult = { value: 0, next: 0 };
  *       └── body over the limit ────► skip ─── body skipped ────► head
  */
 export class FrameReader<Header extends FrameHeader> {
+  /** The size of the last header that was decoded. */
+  headerBytes = 0;
   readonly #header: Header;
   readonly #limits: FrameLimits;
   readonly #sink: FrameSink<Header>;
@@ -163,6 +165,7 @@ export class FrameReader<Header extends FrameHeader> {
       this.#fail(`header is malformed or has over ${rpcLimits.maxHeaderEntries} entries`);
       return chunk.length;
     }
+    this.headerBytes = end - start;
     const { bodySize } = this.#header;
     if (bodySize > this.#limits.maxBodyBytes) {
       this.#stage = "skip";

@@ -1,6 +1,12 @@
 /** gRPC's use of HTTP/2 headers and trailers. */
 import { ByteWriter } from "../byteWriter.js";
-import { checkEntryCount, readMetadata, toBase64, type MetadataFields } from "../metadata.js";
+import {
+  checkEntryCount,
+  isBinary,
+  readMetadata,
+  toBase64,
+  type MetadataFields,
+} from "../metadata.js";
 import { noDetails, RpcError, RpcStatus, type CallStatus, type ErrorDetail } from "../status.js";
 import type { MetadataDecoder } from "../mprpcController.js";
 import { rpcLimits } from "../options.js";
@@ -56,6 +62,10 @@ export function readHead(headers: HeaderList): RequestHead {
       case ":method":
         isPost = value === "POST";
         break;
+      default:
+        // `readMetadata` makes an entry of each joined value.
+        if (isBinary(headers[i]!) && value.includes(","))
+          bytes += Math.min(value.length, rpcLimits.maxHeaderEntries) * bytesPerField;
     }
   }
   let fields: MetadataFields | undefined;

@@ -1,6 +1,6 @@
 import { isIP } from "node:net";
 import type { HeaderList } from "./transport.js";
-import { HttpError } from "./httpError.js";
+import { abbreviate, HttpError } from "./httpError.js";
 
 export interface SiteHeaders {
   readonly host?: string | undefined;
@@ -36,7 +36,7 @@ export function rejectUnknownHost(
     .replace(/^\[(.*)\]$/, "$1")
     .toLowerCase();
   if (isIP(name) === 0 && name !== "localhost" && !hostNames.has(name))
-    throw new HttpError(421, `unknown host name "${name}": use the IP address`);
+    throw new HttpError(421, `unknown host name "${abbreviate(name)}": use the IP address`);
 }
 
 /** Browsers cache the result of a preflight request for this long. Chromium allows no more. */

@@ -35,3 +35,10 @@ export const httpStatuses: Readonly<Record<RpcStatus, number>> = {
   [RpcStatus.DATA_LOSS]: 500,
   [RpcStatus.UNAUTHENTICATED]: 401,
 };
+
+const maxEchoedLength = 200;
+
+/** Truncates a client's input for an error message. A rejected request is charged to nobody, so its response must be small. */
+export function abbreviate(input: string): string {
+  return input.length > maxEchoedLength ? `${input.slice(0, maxEchoedLength)}...` : input;
+}

@@ -36,6 +36,8 @@ export class HttpBody {
   }
 }
 
+/** Estimated memory of a response that waits to be flushed, even if it has no body. */
+const responseOverheadBytes = 1024;
 const textType = "text/plain; charset=utf-8";
 const eventsType = "text/event-stream";
 const ignoredBody: Codec<unknown> = { encode() {}, decode: () => null };
@@ -86,7 +88,7 @@ export class PageCall extends HttpCall {
   /** The response stays charged until the client has read it. */
   override sendMessage(_: unknown, part: HttpBody | HttpError): number {
     const { account } = this.#owner;
-    const bytes = part instanceof HttpBody ? part.bytes.length : 0;
+    const bytes = responseOverheadBytes + (part instanceof HttpBody ? part.bytes.length : 0);
     const error = account.addQueued(bytes);
     if (error !== null) this.fail(error);
     else if (part instanceof HttpBody && part.contentType === eventsType) {

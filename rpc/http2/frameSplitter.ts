@@ -31,17 +31,22 @@ export class FrameSplitter {
     return this.#partial.length > 0;
   }
 
-  /** @throws Http2Violation, or whatever the sink throws. The splitter is unusable afterwards. */
-  push(chunk: Buffer): void {
+  /**
+   * Reads frames until `canContinue` returns false. Returns the rest of `chunk`, if any, which must be pushed next.
+   * @throws Http2Violation, or whatever the sink throws. The splitter is unusable afterwards.
+   */
+  push(chunk: Buffer, canContinue: () => boolean): Buffer | null {
     let at = this.#prefaceSeen ? 0 : this.#readPreface(chunk);
     while (at < chunk.length && this.#partial.length > 0) at = this.#complete(chunk, at);
     let end = this.#endOfFrame(chunk, at);
     while (end <= chunk.length) {
       this.#read(chunk, at, end);
+      if (end < chunk.length && !canContinue()) return chunk.subarray(end);
       at = end;
       end = this.#endOfFrame(chunk, at);
     }
     if (at < chunk.length) this.#partial.append(chunk, at, chunk.length, 0);
+    return null;
   }
 
   /** Appends to the partial frame from `chunk`, starting at `at`. Returns the next read offset. */

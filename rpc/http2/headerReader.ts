@@ -1,10 +1,9 @@
+import { bytesPerRequest } from "../../lib/scheduler.js";
+import { scheduler } from "../connection/threadScheduler.js";
 import { Gatherer } from "../frames/gatherer.js";
 import { Http2Error, type HeaderList } from "../http/transport.js";
 import { checkDependency, endOfPadded, Flag, Http2Violation } from "./frames.js";
-import { HpackDecoder } from "./hpackDecoder.js";
-
-/** A header list above this multiple of `maxHeaderBytes` closes the connection instead of failing one request. */
-const maxHeaderBlockFactor = 4;
+import { HpackDecoder, maxHeaderBlockFactor } from "./hpackDecoder.js";
 
 export interface HeaderReaderOwner {
   /** `headers` is null if the list is too large. `rules` is a mask of `FieldRule` bits. */
@@ -76,5 +75,7 @@ export class HeaderReader {
   #decode(id: number, endStream: boolean, bytes: Buffer, start: number, end: number): void {
     const headers = this.#decoder.decode(bytes, start, end);
     this.#owner.onList(id, endStream, headers, this.#decoder.rules);
+    // Charge the decoded size, because one byte on the wire can stand for a field of 4 KiB.
+    scheduler.spend(Math.floor(this.#decoder.listBytes / bytesPerRequest));
   }
 }

@@ -12,6 +12,8 @@ const maxTableFields = maxTableBytes / 32;
 const maxCachedBlockBytes = 256;
 /** Maximum decoded integer, far above any valid length or index. */
 const maxInteger = 2 ** 28;
+/** A header list above this multiple of `maxHeaderBytes` closes the connection instead of failing one request. */
+export const maxHeaderBlockFactor = 4;
 
 /** The HPACK dynamic table. */
 class FieldTable {
@@ -65,6 +67,7 @@ export class HpackDecoder {
   #at = 0;
   #end = 0;
   #rules = 0;
+  #listBytes = 0;
   /** The last list and its encoding, cached because many clients resend identical headers. */
   #last: HeaderList | null = null;
   readonly #lastBytes = Buffer.alloc(maxCachedBlockBytes);
@@ -80,9 +83,14 @@ export class HpackDecoder {
     return this.#rules;
   }
 
+  /** The decoded size of the last list. */
+  get listBytes(): number {
+    return this.#listBytes;
+  }
+
   /**
    * Returns null if the list exceeds `maxListBytes`. It is still decoded in full, to keep the dynamic table in sync.
-   * @throws Http2Violation
+   * @throws Http2Violation if the block is malformed, or exceeds that limit by `maxHeaderBlockFactor`.
    */
   decode(bytes: Buffer, start: number, end: number): HeaderList | null {
     const length = end - start;
@@ -119,8 +127,11 @@ export class HpackDecoder {
       rules |= rule;
       listBytes += field.size;
       if (listBytes <= this.#maxListBytes) list.push(field.name, field.value);
+      else if (listBytes > this.#maxListBytes * maxHeaderBlockFactor)
+        throw new Http2Violation(Http2Error.ENHANCE_YOUR_CALM, "header list too large");
     }
     this.#rules = rules;
+    this.#listBytes = listBytes;
     return listBytes <= this.#maxListBytes ? list : null;
   }
 

@@ -1,4 +1,3 @@
-import { bytesPerRequest } from "../../lib/scheduler.js";
 import { clearTimeout, setTimeout } from "../../lib/timers.js";
 import type { Socket } from "node:net";
 import { Connection, type ConnectionOwner } from "../connection/connection.js";
@@ -57,7 +56,8 @@ export class Http2Connection
   #error: Error | null = null;
   #lingerTimer: NodeJS.Timeout | null = null;
   #outputStops = false;
-  /** True while a received chunk is deferred because this tick's budget is exhausted. */
+  /** The rest of a received chunk, which is deferred because the output is full or this tick's budget is spent. */
+  #unread: Buffer | null = null;
   #waitsForTick = false;
 
   /** Starts serving HTTP/2 on a connected socket, after the TLS handshake if any. */
@@ -154,22 +154,19 @@ export class Http2Connection
 
   onData(chunk: Buffer): void {
     this.#keepalive.recordActivity();
-    if (this.#closing || scheduler.spend(0)) return this.#read(chunk);
-    this.#waitsForTick = true;
+    this.#streams.onChunk();
+    if (this.#closing || this.#canRead()) this.#read(chunk);
+    else this.#unread = chunk;
     this.#updateReading();
-    scheduler.wait(() => {
-      this.#waitsForTick = false;
-      this.#read(chunk);
-      this.#updateReading();
-    });
   }
 
+  readonly #canRead = (): boolean => !this.#outputStops && scheduler.spend(0);
+
   #read(chunk: Buffer): void {
+    this.#unread = null;
     if (this.#closing) return;
-    const { framesRead } = this;
     try {
-      this.#streams.onChunk();
-      this.#splitter.push(chunk);
+      this.#unread = this.#splitter.push(chunk, this.#canRead);
     } catch (error) {
       if (!(error instanceof Http2Violation)) throw error;
       const isTls = !this.#anyData && isTlsHello(chunk);
@@ -179,7 +176,6 @@ export class Http2Connection
     this.#anyData = true;
     this.#sender.run();
     this.#frameWatch.onChunk();
-    scheduler.spend(this.framesRead - framesRead + Math.floor(chunk.length / bytesPerRequest));
   }
 
   onOutputFull(full: boolean): void {
@@ -189,6 +185,15 @@ export class Http2Connection
   }
 
   #updateReading(): void {
+    const unread = this.#unread;
+    if (unread !== null && !this.paused) {
+      this.#waitsForTick = true;
+      scheduler.wait(() => {
+        this.#read(unread);
+        this.#waitsForTick = false;
+        this.#updateReading();
+      });
+    }
     const { socket } = this.#connection;
     if (this.paused) socket.pause();
     else if (socket.isPaused()) socket.resume();

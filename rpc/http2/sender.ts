@@ -1,7 +1,7 @@
 import { MiB } from "../../lib/bytes.js";
 import { tick } from "../../lib/tick.js";
 import { maxWriteBytesPerTick, type Connection } from "../connection/connection.js";
-import { Fifo } from "../../lib/fifo.js";
+import { LinkedList, type Link } from "../../lib/linkedList.js";
 import { clearTimeout, queueMicrotask, setImmediate, setTimeout } from "../../lib/timers.js";
 import type { HeaderList, HttpLimits } from "../http/transport.js";
 import { rpcLimits } from "../options.js";
@@ -57,8 +57,8 @@ export interface OutgoingResponse {
   trailers: HeaderList | null;
   /** True if `onDrain` should be called when a message can be sent again. */
   wantsDrain: boolean;
-  /** True while the response is in the sender's queue. */
-  queued: boolean;
+  /** Set while the response is in the sender's queue. */
+  queued: Link<OutgoingResponse> | null;
   /** True once the response has been allowed to produce its first message. */
   hasStarted: boolean;
   onDrain(): void;
@@ -104,7 +104,7 @@ export class Sender {
   readonly #connection: Connection;
   readonly #owner: SenderOwner;
   readonly #limits: Pick<HttpLimits, "maxOutputBytes" | "slowReaderTimeoutMs">;
-  readonly #queue = new Fifo<OutgoingResponse>();
+  readonly #queue = new LinkedList<OutgoingResponse>();
   /** Responses that are blocked until the total buffered size falls below the limit. */
   readonly #blockedOnBuffer = new Set<OutgoingResponse>();
   /** Responses that wait to start. */
@@ -213,7 +213,7 @@ export class Sender {
       writeHeaders(writer, response.id, Buffer.concat([noTable, block]), endStream);
     } else writeHeaders(writer, response.id, block, endStream);
     if (!endStream) return;
-    if (this.#starting.size > 0) this.#starting.delete(response);
+    this.#dequeue(response);
     response.onSent();
   }
 
@@ -308,9 +308,16 @@ export class Sender {
     response.waiting = [];
     response.trailers = null;
     response.wantsDrain = false;
-    this.#blockedOnBuffer.delete(response);
-    this.#starting.delete(response);
+    this.#dequeue(response);
     this.#endBacklog(response);
+  }
+
+  /** A client can stall each of these queues, so a response that has ended must not stay in them. */
+  #dequeue(response: OutgoingResponse): void {
+    if (response.queued !== null) this.#queue.remove(response.queued);
+    response.queued = null;
+    if (this.#blockedOnBuffer.size > 0) this.#blockedOnBuffer.delete(response);
+    if (this.#starting.size > 0) this.#starting.delete(response);
   }
 
   /** Grows the connection's send window. Returns false on overflow. */
@@ -324,8 +331,7 @@ export class Sender {
     if (response.waiting.length > 0) this.#recount(response);
     const hasWork = response.waiting.length > 0 || response.wantsDrain;
     if (!hasWork || response.queued || response.window <= 0) return;
-    response.queued = true;
-    this.#queue.push(response);
+    response.queued = this.#queue.add(response);
     this.#waitForKernel();
   }
 
@@ -334,7 +340,7 @@ export class Sender {
     if (this.#running) return;
     this.#running = true;
     if (this.#starting.size > 0) this.#startWaiting();
-    while (this.#window > 0 && this.#queue.length > 0) {
+    while (this.#window > 0 && this.#queue.first !== null) {
       if (this.#connection.outputBytes > rpcLimits.maxStreamOutputBytes) {
         this.#waitForKernel();
         break;
@@ -343,7 +349,7 @@ export class Sender {
         this.#yield();
         break;
       }
-      this.#serve(this.#queue.shift()!);
+      this.#serve(this.#queue.first.item);
     }
     this.#running = false;
     if (this.#starting.size > 0) {
@@ -420,7 +426,8 @@ export class Sender {
   }
 
   #serve(response: OutgoingResponse): void {
-    response.queued = false;
+    this.#queue.remove(response.queued!);
+    response.queued = null;
     if (response.window <= 0) return;
     if (response.waiting.length > 0) this.#sendWaiting(response);
     else if (response.wantsDrain && this.#holdsTooMuch) this.#blockedOnBuffer.add(response);

@@ -32,7 +32,7 @@ export class ServerStream implements HttpStream, OutgoingResponse {
   waiting: Uint8Array[] = [];
   trailers: HeaderList | null = null;
   wantsDrain = false;
-  queued = false;
+  queued: OutgoingResponse["queued"] = null;
   hasStarted = false;
 
   constructor(host: ServerStreamHost, id: number, window: number, credit: number) {

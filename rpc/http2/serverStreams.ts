@@ -1,3 +1,4 @@
+import { bytesPerRequest } from "../../lib/scheduler.js";
 import { performance } from "../../lib/timers.js";
 import type { Connection } from "../connection/connection.js";
 import { scheduler } from "../connection/threadScheduler.js";
@@ -121,6 +122,7 @@ export class ServerStreams implements Http2FrameSink, HeaderReaderOwner, ServerS
     else if (type === FrameType.WINDOW_UPDATE) this.#onWindowUpdate(id, bytes.readUInt32BE(start));
     else this.#onControl(type, flags, id, bytes, start, end);
     if (!this.midHeaders) this.#framesRead++;
+    scheduler.spend(1 + Math.floor((end - start) / bytesPerRequest));
   }
 
   /** Drops all streams after the connection has closed. */

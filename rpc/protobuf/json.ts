@@ -43,8 +43,13 @@ function addWellKnownTypes(root: protobuf.Root): void {
   }
 }
 
+/** Avoids `root.lookup`, which caches every unknown name forever. A client chooses the name in an Any. */
 export function findType(root: protobuf.Root, fullName: string): protobuf.Type | null {
-  const found = root.lookup(`.${fullName}`);
+  let found: protobuf.ReflectionObject | null = root;
+  for (const [part] of fullName.matchAll(/[^.]+/g)) {
+    if (!(found instanceof protobuf.Namespace)) return null;
+    found = found.get(part);
+  }
   return found instanceof protobuf.Type && found.fullName === `.${fullName}` ? found : null;
 }
 

@@ -22,6 +22,8 @@ import { wireTypes } from "./parts.js";
 
 /** Most messages are small. */
 const initialBytes = 64;
+/** Limits a FieldMask, Duration or Timestamp, which protobufjs converts in a single step. */
+const maxStringFormLength = 65_536;
 
 /**
  * Converts a parsed message in steps.
@@ -84,6 +86,8 @@ class Encoder {
   #writeFromString(type: protobuf.Type, json: unknown): void {
     if (typeof json !== "string" || !json.isWellFormed())
       throw invalid(type, "expected string", json);
+    if (json.length > maxStringFormLength)
+      throw invalid(type, `longer than ${maxStringFormLength} characters`, json);
     this.#writer.raw(type.encode(protojson.fromJson(type, json)).finish());
   }
 

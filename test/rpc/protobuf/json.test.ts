@@ -12,6 +12,7 @@ import { encodeFromJson } from "../../../rpc/http/protoJson.js";
 import { bytesPerStep, createJsonRoot } from "../../../rpc/protobuf/json.js";
 import { fromJson } from "../../../rpc/protobuf/jsonToWire.js";
 import { toJson, toJsonInSteps } from "../../../rpc/protobuf/wireToJson.js";
+import { collectGarbage } from "../../support/memory.js";
 
 const load = (file: string): Uint8Array =>
   loadSchema([file], ["test/rpc/gen/protos"]).descriptorSet;
@@ -220,4 +221,22 @@ test("unusual and malformed wire data is printed or rejected as by protobufjs", 
     }),
     { numRuns: 1000, seed: 1 },
   );
+});
+
+test("the unknown names of an Any are not retained", () => {
+  const anyType = type.root.lookupType("google.protobuf.Any");
+  collectGarbage();
+  const { heapUsed } = process.memoryUsage();
+  for (let n = 0; n < 50; n++)
+    expect(() => fromJson(anyType, { "@type": `x/known.${"a".repeat(1e6 + n)}` })).toThrow(
+      "does not declare",
+    );
+  collectGarbage();
+  expect(process.memoryUsage().heapUsed - heapUsed).toBeLessThan(20e6);
+});
+
+test("a FieldMask that would take too long to convert is rejected", () => {
+  const mask = type.root.lookupType("google.protobuf.FieldMask");
+  expect(fromJson(mask, "a,".repeat(999) + "a")).toHaveLength(3_000);
+  expect(() => fromJson(mask, "a,".repeat(40_000) + "a")).toThrow("longer than 65536");
 });
