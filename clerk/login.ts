@@ -14,7 +14,7 @@ import {
 } from "../rpc/tls/tlsDirectory.js";
 import { createSecretTls, type SharedSecret } from "../rpc/tls/sharedSecret.js";
 import { checkCredentials } from "../rpc/tls/tlsFiles.js";
-import { clientTlsOptionNames } from "../rpc/tls/tlsOptions.js";
+import { checkTlsOptions, clientTlsOptionNames } from "../rpc/tls/tlsOptions.js";
 import type { ClientTlsOptions } from "../rpc/index.js";
 import type { KnownCluster } from "./knownCluster.js";
 import { readMembers, type MemberList } from "./memberList.js";
@@ -85,7 +85,7 @@ export function resolveTls(
     if (tls !== undefined) throw invalidArgument("tls and secret are mutually exclusive");
     return { tls: loadSecret(secret) };
   }
-  if (typeof tls !== "string") checkOptions("tls", tls, clientTlsOptionNames);
+  if (typeof tls !== "string") checkTlsOptions(tls, clientTlsOptionNames, invalidArgument);
   if (login !== undefined && tls === undefined) assertLoopback(nodes);
   const remote = nodes.find(({ host }) => !isLoopbackHost(host));
   if (remote !== undefined && tls === undefined && !allowPlaintext)

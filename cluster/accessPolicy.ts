@@ -1,7 +1,7 @@
 import { NodeIdentity } from "../raft/handshake/nodeHandshake.js";
 import type { PeerIdentity, Principal } from "../rpc/peerIdentity.js";
 import type { CallOrigin, MprpcController } from "../rpc/mprpcController.js";
-import type { Authenticator } from "../rpc/index.js";
+import type { CallerClassifier } from "../rpc/index.js";
 import { anyNodeName, getCertificateNodeIds } from "../rpc/tls/tlsDirectory.js";
 import type { ClientAccess } from "./options.js";
 import { RequestError } from "./requestError.js";
@@ -108,7 +108,9 @@ export function isClientCertificate(identity: PeerIdentity | undefined): boolean
 }
 
 /** Classifies the callers on the RPC port, whose credentials belong to the connection. */
-export function createAuthenticator(access: Pick<AccessPolicy, "getUserForOrigin">): Authenticator {
+export function createCallerClassifier(
+  access: Pick<AccessPolicy, "getUserForOrigin">,
+): CallerClassifier {
   return ({ origin }) => {
     const { principal } = origin;
     // Accept any peer that the handshake has admitted, because this node's member list may not include it yet.

@@ -37,13 +37,13 @@ export const replicaTable = {
     "Interval between hash checks, which compare the state across nodes, part by part, after it has changed.",
   ),
   clientAccess: choice<ClientAccess>(
-    ["authenticated", "anonymous", "plaintext"],
-    "Which clients get in. authenticated: those with the secret, a client certificate or a login; on a node with neither a secret nor a certificate, local processes. anonymous: also those without credentials, over TLS or loopback; it can't be combined with a shared secret. plaintext: anyone who can reach a port, even without TLS; this is the default with plaintextPeers. Once an administrator exists, every client must also be a user.",
+    ["authenticated", "anonymous", "anyone"],
+    "Which clients get in. authenticated: those with the secret, a client certificate or a login; on a node with neither a secret nor a certificate, local processes. anonymous: also those without credentials, over TLS or loopback; it can't be combined with a shared secret. anyone: whoever can reach a port, without credentials and even without TLS; this is the default with plaintextPeers. Once an administrator exists, every client must also be a user.",
   ),
 };
 
 /** The values of the setting `clientAccess`. @inline */
-export type ClientAccess = "authenticated" | "anonymous" | "plaintext";
+export type ClientAccess = "authenticated" | "anonymous" | "anyone";
 
 export type ReplicaOptions = OptionValues<typeof replicaTable>;
 export const replicaDefaults: ReplicaOptions = getDefaults(replicaTable);
@@ -76,7 +76,7 @@ export const nodeTable = {
     "Port of the admin UI and Prometheus metrics. -1 selects the node's port + 1000, and 0 disables it.",
   ),
   adminHost: listenHost(
-    "Listen address of the admin UI. A non-loopback address requires a secret, a node certificate or clientAccess=plaintext.",
+    "Listen address of the admin UI. A non-loopback address requires a secret, a node certificate or clientAccess=anyone.",
   ),
   backupDir: optionalPath(
     "Directory for scheduled backups. Every node with this setting writes backups; to use a single node, set KV_BACKUP_DIR on that node only.",

@@ -83,7 +83,7 @@ export const kvNodeTable = {
     "Port of the etcd API (etcd itself uses 2379). -1 selects the node's port + 2000, and 0 disables it.",
   ),
   etcdHost: listenHost(
-    "Listen address of the etcd API. A non-loopback address requires etcdCertFile, a node certificate or clientAccess=plaintext.",
+    "Listen address of the etcd API. A non-loopback address requires etcdCertFile, a node certificate or clientAccess=anyone.",
   ),
   etcdCertFile: optionalPath(
     "PEM certificate of the etcd API, from any CA. It is reloaded when it changes. Default: the node's certificate.",

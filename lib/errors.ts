@@ -29,6 +29,11 @@ export function asError(thrown: unknown): Error {
   return isError(thrown) ? thrown : new Error(String(thrown));
 }
 
+/** For the result of a hook that must be synchronous: if it is a promise after all, its rejection must not end the process. */
+export function ignoreRejection(result: unknown): void {
+  Promise.resolve(result).catch(() => {});
+}
+
 /** Creates an error with a `code`, like those of Node.js. */
 export function codedError(code: string | undefined, message: string, cause?: unknown): Error {
   return Object.assign(new Error(message, { cause }), { code });

@@ -1,3 +1,4 @@
+import { isDate } from "node:util/types";
 import { formatNonObject, formatValue } from "./errors.js";
 
 /** Lists every key of `Options`, so the compiler reports a missing one. Flags are marked "boolean". */
@@ -27,6 +28,13 @@ export function checkOptionNames(
   if (options === undefined) return;
   if (typeof options !== "object" || options === null)
     throw toError(`${owner} options must be an object, not ${formatNonObject(options)}`);
+  // The loop below would find no names in these. Other class instances are valid, as are the objects of another realm.
+  if (typeof (options as { then?: unknown }).then === "function")
+    throw toError(`${owner} options must be an object, not a promise: await it first`);
+  if (Symbol.iterator in options || isDate(options)) {
+    const expected = `an object such as { ${Object.keys(names).join(", ")} }`;
+    throw toError(`${owner} options must be ${expected}, not ${options.constructor?.name}`);
+  }
   for (const name in options) {
     if (!Object.hasOwn(names, name))
       throw toError(`${owner} has no option "${name}"; ${suggest(name, Object.keys(names))}`);
@@ -35,6 +43,17 @@ export function checkOptionNames(
     if (value !== undefined && typeof value !== "boolean")
       throw toError(`${owner} option "${name}" must be true or false, not ${formatValue(value)}`);
   }
+}
+
+/** Rejects the arguments after the first `count`, unless they are undefined. `advice` says what to write instead. */
+export function rejectExtraArguments(
+  all: IArguments,
+  count: number,
+  advice: string,
+  toError: (message: string) => Error = TypeError,
+): void {
+  for (let at = count; at < all.length; at++)
+    if (all[at] !== undefined) throw toError(`too many arguments: ${advice}`);
 }
 
 /** Prefers a prefix match ("ttl" for "ttlMs"), then the closest name by edit distance. */

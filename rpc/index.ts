@@ -54,7 +54,7 @@ export type {
   TypedService,
   TypedServiceOptions,
 } from "./pbjs.js";
-export type { Authenticator } from "./server/admission.js";
+export type { CallerClassifier } from "./server/admission.js";
 export type { ServerErrorContext } from "./server/serverErrors.js";
 export { traceChannel, traceService } from "./tracing.js";
 export { TlsFiles } from "./tls/tlsFiles.js";

@@ -50,7 +50,8 @@ export type CallNext = (call: InterceptedCall) => Promise<InterceptedReply>;
  * ```
  *
  * That function may modify the call, reply without calling `next`, call `next` several times, or throw. A thrown
- * RpcError becomes the call's status; any other exception becomes INTERNAL.
+ * RpcError becomes the call's status; any other exception becomes INTERNAL. On a server, `controller.setFailed`
+ * acts like a throw.
  */
 export type Interceptor = (next: CallNext) => CallNext;
 

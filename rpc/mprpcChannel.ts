@@ -1,6 +1,11 @@
 import type { Socket } from "node:net";
 import { getErrorMessage, formatValue } from "../lib/errors.js";
-import { checkOptionNames, toOptionNames, type OptionNames } from "../lib/optionNames.js";
+import {
+  checkOptionNames,
+  rejectExtraArguments,
+  toOptionNames,
+  type OptionNames,
+} from "../lib/optionNames.js";
 import { TLSSocket } from "node:tls";
 import type { ChannelCredentials } from "./authentication.js";
 import { peerIdentity } from "./peerIdentity.js";
@@ -27,7 +32,7 @@ import type {
 } from "./service.js";
 import { RpcError, RpcStatus } from "./status.js";
 import { rpcDefaults, rpcLimits, resolveRpcOptions, type RpcOptions } from "./options.js";
-import { clientTlsOptionNames, type ClientTlsOptions } from "./tls/tlsOptions.js";
+import { checkTlsOptions, clientTlsOptionNames, type ClientTlsOptions } from "./tls/tlsOptions.js";
 import { inBackground } from "../lib/background.js";
 import { performance } from "../lib/timers.js";
 import { EncodedMessage } from "./encodedMessage.js";
@@ -144,8 +149,9 @@ export class MprpcChannel implements RpcChannel {
    * @throws RangeError for an invalid port, or an option that is out of range; TypeError for an unknown option.
    */
   constructor(options: MprpcChannelOptions) {
+    rejectExtraArguments(arguments, 1, "write new MprpcChannel({ host, port, tls })");
     checkOptionNames("MprpcChannel", options, optionNames);
-    checkOptionNames("tls", options.tls, clientTlsOptionNames);
+    checkTlsOptions(options.tls, clientTlsOptionNames);
     const { tls, credentials, createSocket } = options;
     const addresses = "addresses" in options ? options.addresses : toAddresses(options);
     this.#credentials = credentials;

@@ -89,6 +89,8 @@ interface Failure {
   readonly details: readonly ErrorDetail[];
   /** Cached result of `MprpcController.error`. */
   error: RpcError | null;
+  /** See `MprpcController.raiseFailure`. */
+  isRaised?: boolean;
 }
 
 /** Shared, because some clients end every stream by canceling it. */
@@ -246,6 +248,20 @@ export class MprpcController {
   clearFailure(): void {
     this.notSent = false;
     this.#failure = null;
+  }
+
+  /**
+   * Server: returns `error()`, to be thrown to the next outer interceptor. From then on, an interceptor can recover from
+   * the failure, unless the call is canceled. @internal
+   */
+  raiseFailure(): RpcError {
+    this.#failure!.isRaised = !this.#canceled;
+    return this.error();
+  }
+
+  /** Server: true if the call has a failure that `raiseFailure` has not made recoverable. @internal */
+  get hasPendingFailure(): boolean {
+    return this.#failure !== null && this.#failure.isRaised !== true;
   }
 
   /** Returns true if `status` is not OK. */

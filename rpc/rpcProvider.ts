@@ -1,9 +1,14 @@
 import type { Socket } from "node:net";
-import { checkOptionNames, toOptionNames, type OptionNames } from "../lib/optionNames.js";
+import {
+  checkOptionNames,
+  rejectExtraArguments,
+  toOptionNames,
+  type OptionNames,
+} from "../lib/optionNames.js";
 import type { Interceptor } from "./interceptor.js";
 import type { RpcError } from "./status.js";
 import { rpcDefaults, rpcLimits, resolveRpcOptions, type RpcOptions } from "./options.js";
-import { SharedLimits, type Authenticator } from "./server/admission.js";
+import { SharedLimits, type CallerClassifier } from "./server/admission.js";
 import type { ProviderContext } from "./server/callRunner.js";
 import { interceptService } from "./server/interceptService.js";
 import { Listener, type ListenerOwner, type ListenerTraffic } from "./server/listener.js";
@@ -12,7 +17,7 @@ import { ServerConnection, type ServerConnectionOwner } from "./server/serverCon
 import type { ServerErrorContext } from "./server/serverErrors.js";
 import type { MethodDescriptor, RpcService, ServiceDescriptor } from "./service.js";
 import type { Address } from "./tcpPort.js";
-import { serverTlsOptionNames, type ServerTlsOptions } from "./tls/tlsOptions.js";
+import { checkTlsOptions, serverTlsOptionNames, type ServerTlsOptions } from "./tls/tlsOptions.js";
 import { inBackground } from "../lib/background.js";
 
 export type { Address };
@@ -25,8 +30,11 @@ export interface RpcProviderOptions extends Partial<RpcOptions> {
   readonly tls?: ServerTlsOptions;
   /** Interceptors that wrap every call of every service, outermost first. */
   readonly interceptors?: readonly Interceptor[];
-  /** Classifies each caller before its request is read. Default: no caller needs to authenticate. */
-  readonly authenticate?: Authenticator;
+  /**
+   * Selects each caller's resource limits before its request is read. It does not deny access: use an interceptor for
+   * that. Default: every caller has the full limits.
+   */
+  readonly classifyCaller?: CallerClassifier;
   /** Returns the error for a call to a service that is not registered, or null for UNIMPLEMENTED. Not used for gRPC. @internal */
   readonly rejectUnknownService?: (name: string) => RpcError | null;
   /**
@@ -40,7 +48,7 @@ const optionNames: OptionNames<RpcProviderOptions> = {
   onError: true,
   tls: true,
   interceptors: true,
-  authenticate: true,
+  classifyCaller: true,
   rejectUnknownService: true,
   sharesLimitsWith: true,
   ...toOptionNames(rpcDefaults),
@@ -73,14 +81,14 @@ export class RpcProvider {
    */
   constructor(providerOptions: RpcProviderOptions = {}) {
     checkOptionNames("RpcProvider", providerOptions, optionNames);
-    checkOptionNames("tls", providerOptions.tls ?? undefined, serverTlsOptionNames);
+    checkTlsOptions(providerOptions.tls ?? undefined, serverTlsOptionNames);
     const { onError = () => {}, tls = null, interceptors = [] } = providerOptions;
     const options = resolveRpcOptions(providerOptions);
     this.shared = {
       options,
       methods: new MethodTable(),
       limits: providerOptions.sharesLimitsWith?.shared.limits ?? new SharedLimits(options),
-      authenticate: providerOptions.authenticate ?? null,
+      classifyCaller: providerOptions.classifyCaller ?? null,
       rejectUnknownService: providerOptions.rejectUnknownService,
       load: { rejected: 0 },
       onError: (error, context) => inBackground(() => onError(error, context)),
@@ -139,7 +147,8 @@ export class RpcProvider {
    * Starts listening and resolves with the bound address. Port 0 selects a free port.
    * @throws RpcError with UNAVAILABLE if the address is in use or not local, or if `close` is called first.
    */
-  run(host: string, port: number): Promise<Address> {
+  async run(host: string, port: number): Promise<Address> {
+    rejectExtraArguments(arguments, 2, "pass options such as tls to new RpcProvider(options)");
     return this.#listener.listen(host, port);
   }
 

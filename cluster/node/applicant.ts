@@ -150,7 +150,7 @@ export class Applicant extends Maintenance {
     });
     const provider = new RpcProvider({
       ...portOptions,
-      authenticate: ({ origin }) =>
+      classifyCaller: ({ origin }) =>
         isTrusted(origin, "authenticated") || origin.principal ? null : noClusterError,
       rejectUnknownService: () => noClusterError,
     });

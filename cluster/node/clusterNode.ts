@@ -10,7 +10,7 @@ import { RpcProvider, type ProviderLoad } from "../../rpc/rpcProvider.js";
 import { traceOwnService } from "../../rpc/tracing.js";
 import { type HealthService, ReflectionService } from "../../rpc/services/index.js";
 import { NodeAdmin, resolveAdminAddress, isAdminPortRequired } from "../admin/nodeAdmin.js";
-import { createAuthenticator } from "../accessPolicy.js";
+import { createCallerClassifier } from "../accessPolicy.js";
 import { BackupSchedule } from "../backup/backupSchedule.js";
 import { createOpaqueFormat } from "../backup/opaqueFormat.js";
 import { StateDivergedError } from "../replica/stateChecks.js";
@@ -259,7 +259,7 @@ export class ClusterNode<Server extends ReplicaServer = ReplicaServer> {
     const { application, network } = this.#setup;
     return new RpcProvider({
       ...network.portOptions,
-      authenticate: createAuthenticator(this.server.access),
+      classifyCaller: createCallerClassifier(this.server.access),
       rejectUnknownService: (name) =>
         this.raft.isRunning
           ? (application.rejectUnknownService?.(name) ?? null)

@@ -48,9 +48,8 @@ export class NodeSecurity {
     const { certs, secret, settings } = options;
     this.#options = options;
     this.#plaintextPeers = settings.node.plaintextPeers === true;
-    const { clientAccess = this.#plaintextPeers ? "plaintext" : "authenticated" } =
-      settings.replica;
-    this.#plaintextClients = clientAccess === "plaintext";
+    const { clientAccess = this.#plaintextPeers ? "anyone" : "authenticated" } = settings.replica;
+    this.#plaintextClients = clientAccess === "anyone";
     if (this.#plaintextPeers && !this.#plaintextClients)
       throw new ConfigError(
         "clientAccess",
@@ -76,7 +75,7 @@ export class NodeSecurity {
     });
     const address = isLoopbackHost(host) ? resolved : this.#avoidLoopback(host, resolved);
     if (!isLoopback(address) && this.#plaintextClients) {
-      const setting = this.#plaintextPeers ? "plaintextPeers=true" : "clientAccess=plaintext";
+      const setting = this.#plaintextPeers ? "plaintextPeers=true" : "clientAccess=anyone";
       const text = `${setting}: ${node} accepts unencrypted connections on ${address}`;
       log.warn({ address }, text);
     }
@@ -90,7 +89,7 @@ export class NodeSecurity {
 
   /**
    * Whether a port for browsers or etcd clients would expose the data to the network at this address, without TLS and
-   * without `clientAccess=plaintext`. A shared secret does not protect such a port, because these clients can't use it.
+   * without `clientAccess=anyone`. A shared secret does not protect such a port, because these clients can't use it.
    */
   exposesDataAt(address: string): boolean {
     return !isLoopback(address) && this.files === null && !this.#plaintextClients;

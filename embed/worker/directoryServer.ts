@@ -180,7 +180,7 @@ export class DirectoryServer {
       ...this.#settings.rpc,
       ...localRpcOptions,
       maxConnections: rpcDefaults.maxConnections,
-      authenticate({ origin }) {
+      classifyCaller({ origin }) {
         origin.principal ??= localUser;
         return null;
       },

@@ -5,7 +5,13 @@ import {
   type SecureContext,
   type TLSSocket,
 } from "node:tls";
-import { codedError, asError, getErrorMessage } from "../../lib/errors.js";
+import {
+  codedError,
+  asError,
+  getErrorMessage,
+  ignoreRejection,
+  isError,
+} from "../../lib/errors.js";
 import { peerIdentity } from "../peerIdentity.js";
 import { getReason, type RpcError } from "../status.js";
 import { unavailable } from "../connection/systemError.js";
@@ -133,7 +139,7 @@ export class Dialer {
     });
     socket.once(tls === undefined ? "connect" : "secureConnect", () => {
       try {
-        tls?.verifyServer?.(peerIdentity(socket as TLSSocket));
+        checkVerdict(tls?.verifyServer?.(peerIdentity(socket as TLSSocket)));
       } catch (error) {
         // The TLS handshake has succeeded, so `allowPlain` must not retry without it.
         reached = false;
@@ -194,6 +200,16 @@ export class Dialer {
     const text = `${tlsErrorText(failure)}${hint}${this.#staleHint}`;
     return unavailable(`TLS handshake with ${address}`, codedError(code, text, failure));
   }
+}
+
+/** @throws Error unless this result of `verifyServer` accepts the server. */
+function checkVerdict(result: unknown): void {
+  if (result === undefined || result === true) return;
+  if (isError(result)) throw result;
+  ignoreRejection(result);
+  throw new Error(
+    "verifyServer rejected the server: to accept one, it must return undefined or true, and must not be async",
+  );
 }
 
 const unknownAddress: ServerAddress = { host: "unknown", port: 0 };

@@ -1,10 +1,10 @@
-import { checkOptionNames, type OptionNames } from "../../lib/optionNames.js";
+import { checkOptionNames, rejectExtraArguments, type OptionNames } from "../../lib/optionNames.js";
 import { HttpSettings, type HttpOptions } from "../http/httpGateway.js";
 import { rpcLimits } from "../options.js";
 import type { RpcProvider } from "../rpcProvider.js";
 import { Listener } from "../server/listener.js";
 import type { Address } from "../tcpPort.js";
-import { serverTlsOptionNames, type ServerTlsOptions } from "../tls/tlsOptions.js";
+import { checkTlsOptions, serverTlsOptionNames, type ServerTlsOptions } from "../tls/tlsOptions.js";
 import { HttpConnection, type HttpConnectionOwner } from "../http/httpConnection.js";
 
 /** Options of the `GrpcServer` constructor. All other options come from its provider. */
@@ -33,7 +33,7 @@ export class GrpcServer {
   constructor(provider: RpcProvider, options: GrpcServerOptions = {}) {
     checkOptionNames("GrpcServer", options, optionNames);
     const { tls, http, pagesOnly = false } = options;
-    checkOptionNames("tls", tls ?? undefined, serverTlsOptionNames);
+    checkTlsOptions(tls ?? undefined, serverTlsOptionNames);
     const { shared } = provider;
     const owner: HttpConnectionOwner = {
       ...shared,
@@ -65,7 +65,8 @@ export class GrpcServer {
    * Starts listening and resolves with the bound address. Port 0 selects a free port.
    * @throws RpcError with UNAVAILABLE if the address is in use or not local.
    */
-  listen(host: string, port: number): Promise<Address> {
+  async listen(host: string, port: number): Promise<Address> {
+    rejectExtraArguments(arguments, 2, "pass options such as tls to the GrpcServer constructor");
     return this.#listener.listen(host, port);
   }
 

@@ -38,7 +38,7 @@ export interface HttpRequest {
   readonly stream: HttpStream;
   readonly head: RequestHead;
   readonly controller: MprpcController;
-  /** See `Account.authenticate`. */
+  /** See `Account.classify`. */
   readonly authError: RpcError | null;
 }
 

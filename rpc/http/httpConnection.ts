@@ -5,6 +5,7 @@ import { DeadlineTimer } from "../connection/deadlineTimer.js";
 import { IdleTimer, type IdleTimerOwner } from "../connection/idleTimer.js";
 import { isSystemError } from "../connection/systemError.js";
 import { acceptHttp, Http1Connection } from "./http1Connection.js";
+import { abbreviate } from "./httpError.js";
 import { HttpGateway, type HttpSettings } from "./httpGateway.js";
 import { checkExcessStreams } from "../http2/serverStreams.js";
 import { MprpcController, type CallOrigin } from "../mprpcController.js";
@@ -94,7 +95,7 @@ export class HttpConnection
       ...createOrigin(socket, this.#peer),
       whenFlushed: (callback) => this.runner.afterReplies(() => this.whenFlushed(callback)),
     };
-    const account = new Account(owner.limits, owner.authenticate, () => {
+    const account = new Account(owner, () => {
       this.#transport.destroy();
       owner.onConnectionClosed(this);
     });
@@ -170,7 +171,7 @@ export class HttpConnection
       this.#head = readHead(headers);
     }
     const { path, timeoutMs, isGrpc } = this.#head;
-    const request = isGrpc ? this.authenticate(stream, this.#head) : null;
+    const request = isGrpc ? this.classify(stream, this.#head) : null;
     if (!this.account.isAuthenticated && this.#transport.streams > maxUnauthenticatedStreams) {
       checkExcessStreams(++this.#excessStreams);
       if (request?.authError) this.#reject(stream, request.authError);
@@ -183,7 +184,10 @@ export class HttpConnection
     }
     const offered = this.#find(path);
     if (offered === null) {
-      this.#reject(stream, new RpcError(RpcStatus.UNIMPLEMENTED, `unknown method ${path}`));
+      this.#reject(
+        stream,
+        new RpcError(RpcStatus.UNIMPLEMENTED, `unknown method ${abbreviate(path)}`),
+      );
       return ignored;
     }
     const error = checkHead(this.#head);
@@ -197,11 +201,11 @@ export class HttpConnection
     return call;
   }
 
-  authenticate(stream: HttpStream, head: RequestHead): HttpRequest {
+  classify(stream: HttpStream, head: RequestHead): HttpRequest {
     const controller = new MprpcController();
     controller.metadata = head.metadata;
     controller.origin = this.#origin;
-    return { stream, head, controller, authError: this.account.authenticate(controller) };
+    return { stream, head, controller, authError: this.account.classify(controller) };
   }
 
   start(call: HttpCall, timeoutMs: number): void {

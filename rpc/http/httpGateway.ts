@@ -20,7 +20,7 @@ import {
 import { type Dialect } from "./dialect.js";
 import { DrainingStream } from "./drainingStream.js";
 import { formatError, GatewayDialect } from "./gatewayDialect.js";
-import { HttpError, httpStatuses } from "./httpError.js";
+import { abbreviate, HttpError, httpStatuses } from "./httpError.js";
 import { findMessageTypes } from "./protoJson.js";
 import { asError } from "../../lib/errors.js";
 import { queueMicrotask } from "../../lib/timers.js";
@@ -29,7 +29,7 @@ import { queueMicrotask } from "../../lib/timers.js";
 interface CallHost extends HttpCallOwner, Pick<HttpTransportOwner, "onDrain"> {
   /** See `HttpTransport.streams`. */
   readonly streams: number;
-  authenticate(stream: HttpStream, head: RequestHead): HttpRequest;
+  classify(stream: HttpStream, head: RequestHead): HttpRequest;
   start(call: HttpCall, timeoutMs: number): void;
 }
 
@@ -196,7 +196,9 @@ export class HttpGateway {
       return page ? this.#startPage(request, page, query) : this.#call(request, path);
     } catch (error) {
       const isExpected = error instanceof HttpError || error instanceof RpcError;
-      if (!isExpected) this.#provider.onError(asError(error), { peer: "", method: path });
+      // Logs are throttled per method, so a client must not be able to invent its name.
+      const name = this.#isCall(path) ? path : "";
+      if (!isExpected) this.#provider.onError(asError(error), { peer: "", method: name });
       this.#reject(request, isExpected ? error : unsendable(error));
       return ignored;
     }
@@ -221,13 +223,14 @@ export class HttpGateway {
     const grpcPath = route === undefined ? path : `/${route}`;
     const offered = this.#provider.methods.findPath(grpcPath);
     const isPost = request.fields[":method"] === "POST";
-    if (offered === null && routes.size === 0) throw new HttpError(404, `not found: ${path}`);
+    if (offered === null && routes.size === 0)
+      throw new HttpError(404, `not found: ${abbreviate(path)}`);
     if (offered !== null && route === undefined) {
       if (!isPost) throw new HttpError(405, `use POST for ${path}`, ["allow", "POST"]);
       const dialect = new ConnectDialect(offered, request.fields, !rejectUnknownFields);
       return this.#startCall(request, offered, dialect);
     }
-    if (offered === null) throw new RpcError(RpcStatus.NOT_FOUND, `not found: ${path}`);
+    if (offered === null) throw new RpcError(RpcStatus.NOT_FOUND, `not found: ${abbreviate(path)}`);
     const { descriptor } = offered.service;
     const types = findMessageTypes(descriptor, offered.method.name, "declared");
     if (types === null)
@@ -241,7 +244,7 @@ export class HttpGateway {
     offered: RegisteredMethod,
     dialect: Dialect,
   ): DialectCall {
-    const request = this.host.authenticate(stream, dialect.readHead(head, headers));
+    const request = this.host.classify(stream, dialect.readHead(head, headers));
     const call = new DialectCall(this, offered, request, dialect, addCors);
     const error = dialect.checkHeaders?.() ?? checkHead(request.head);
     if (error === null) this.host.start(call, request.head.timeoutMs);
@@ -253,7 +256,7 @@ export class HttpGateway {
     this.#pages = this.#pages.filter((it) => !(it.begun ? it.finished : it.replied));
     if (this.#pages.length >= maxPendingPages)
       throw new HttpError(429, `more than ${maxPendingPages} concurrent GET requests`);
-    const request = this.host.authenticate(response.stream, response.head);
+    const request = this.host.classify(response.stream, response.head);
     const cookie = request.controller.metadata.get("cookie");
     const headers = cookie === null ? response.fields : { ...response.fields, cookie };
     const render = () => page(new URLSearchParams(query), request.controller, headers);

@@ -1,7 +1,7 @@
 /**
  * Decides, before a request is buffered or decoded, whether the server has the resources for it.
  *
- *     headers ─► authenticate ─► admit ─► buffer, decode ─► handler
+ *     headers ─► classify ─► admit ─► buffer, decode ─► handler
  *
  * Each connection has an `Account`, which charges its calls and request bytes to one `Pool`:
  *
@@ -21,7 +21,8 @@
  *     within the window       a whole large message     decoded, with its handler
  */
 import { KiB, MiB } from "../../lib/bytes.js";
-import type { RpcError } from "../status.js";
+import { asError, ignoreRejection } from "../../lib/errors.js";
+import { RpcError, RpcStatus } from "../status.js";
 import { MprpcController, type CallOrigin } from "../mprpcController.js";
 import { scheduler } from "../connection/threadScheduler.js";
 import { rpcLimits, type RpcOptions } from "../options.js";
@@ -32,6 +33,7 @@ import {
   overloaded,
   queueFull,
   tooManyUnauthenticated,
+  type ServerErrorContext,
 } from "./serverErrors.js";
 import { inBackground } from "../../lib/background.js";
 import { performance } from "../../lib/timers.js";
@@ -41,10 +43,14 @@ import { performance } from "../../lib/timers.js";
  * the caller is authenticated or does not need to be. Otherwise returns the error with which the call fails if it exceeds
  * the small budget of unauthenticated callers; calls within that budget reach their handler, which must authorize them.
  *
- * May replace `controller.origin` with a copy that has the call's `principal`. Must be fast and must not throw. It may
- * run twice for a call, and also runs without metadata when a connection opens.
+ * May replace `controller.origin` with a copy that has the call's `principal`. Must be fast and synchronous. If it throws
+ * or returns anything else, the call fails with UNAUTHENTICATED, and the cause goes to `onError`. It may run twice for
+ * a call. It also runs without metadata when a connection opens, where a failure only leaves that unauthenticated.
  */
-export type Authenticator = (controller: MprpcController) => RpcError | null;
+export type CallerClassifier = (controller: MprpcController) => RpcError | null;
+
+/** Stands for a `CallerClassifier` that has failed. Unlike the errors that it returns, this one fails every call. */
+const unclassified = new RpcError(RpcStatus.UNAUTHENTICATED, "failed to identify the caller");
 
 export const unauthenticatedLimits = {
   maxRequestBytes: 4 * KiB,
@@ -153,12 +159,19 @@ export class SharedLimits {
   }
 }
 
+/** What an `Account` needs of its provider. */
+export interface AdmissionContext {
+  readonly limits: SharedLimits;
+  readonly classifyCaller: CallerClassifier | null;
+  readonly onError: (error: Error, context: ServerErrorContext) => void;
+}
+
 /** The resources that one connection holds. */
 export class Account {
   /** The connection's output limits, which are raised when it authenticates. */
   readonly outputLimits: { maxOutputBytes: number; readonly slowReaderTimeoutMs: number };
   readonly #shared: SharedLimits;
-  readonly #authenticate: Authenticator | null;
+  readonly #provider: AdmissionContext;
   readonly #close: () => void;
   readonly #own = new Pool();
   #pool: Pool;
@@ -166,9 +179,10 @@ export class Account {
   #state: "unauthenticated" | "dropped" | "client" | "privileged" = "client";
 
   /** `close` must close the connection immediately. */
-  constructor(shared: SharedLimits, authenticate: Authenticator | null, close: () => void) {
+  constructor(provider: AdmissionContext, close: () => void) {
+    const shared = provider.limits;
     this.#shared = shared;
-    this.#authenticate = authenticate;
+    this.#provider = provider;
     this.#close = close;
     this.#pool = shared.clients;
     const { maxOutputBytes, slowReaderTimeoutMs } = shared.options;
@@ -179,7 +193,7 @@ export class Account {
   open(origin: CallOrigin): void {
     const controller = new MprpcController();
     controller.origin = origin;
-    if (this.authenticate(controller) === null) return;
+    if (this.classify(controller, () => {}) === null) return;
     const shared = this.#shared;
     if (shared.evictable.size >= unauthenticatedLimits.maxConnections) shared.evictOldest(0);
     this.#state = "unauthenticated";
@@ -201,12 +215,20 @@ export class Account {
     return this.#own.costBytes;
   }
 
-  /** See `Authenticator`. */
-  authenticate(controller: MprpcController): RpcError | null {
-    if (this.#authenticate === null || this.#state === "privileged") return null;
-    const error = inBackground(() => this.#authenticate!(controller));
-    if (error === null && this.#state === "unauthenticated") this.onAuthenticated(false);
-    return error;
+  /** See `CallerClassifier`. */
+  classify(controller: MprpcController, onError = this.#provider.onError): RpcError | null {
+    const { classifyCaller } = this.#provider;
+    if (classifyCaller === null || this.#state === "privileged") return null;
+    try {
+      const result: unknown = inBackground(() => classifyCaller(controller));
+      if (result === null && this.#state === "unauthenticated") this.onAuthenticated(false);
+      if (result === null || result instanceof RpcError) return result;
+      ignoreRejection(result);
+      throw new TypeError("classifyCaller must return null or an RpcError, and must not be async");
+    } catch (error) {
+      onError(asError(error), { peer: controller.peer, method: "classifyCaller" });
+      return unclassified;
+    }
   }
 
   /** True if the pool has capacity for `amount` more. */
@@ -234,9 +256,10 @@ export class Account {
 
   /**
    * Returns the error that prevents another call of this method, or null.
-   * @param authError the result of `authenticate`.
+   * @param authError the result of `classify`.
    */
   checkCall(offered: RegisteredMethod, authError: RpcError | null): RpcError | null {
+    if (authError === unclassified) return authError;
     if (this.#state === "privileged") return null;
     const { maxTotalCallsInFlight } = this.#shared.options;
     if (this.#state === "client")
@@ -365,14 +388,14 @@ export class Account {
 
 /**
  * Returns `authError` if an unauthenticated caller may not send a message of this size, otherwise null.
- * @param authError the result of `Account.authenticate`.
+ * @param authError the result of `Account.classify`.
  */
 export function checkSize(
   offered: RegisteredMethod | null,
   authError: RpcError | null,
   bytes: number,
 ): RpcError | null {
-  if (authError === null) return null;
+  if (authError === null || authError === unclassified) return authError;
   const { maxHandshakeBytes, maxRequestBytes } = unauthenticatedLimits;
   const maxBytes = offered?.service.authenticates === true ? maxHandshakeBytes : maxRequestBytes;
   return bytes > maxBytes ? authError : null;

@@ -11,7 +11,7 @@ import { streamsReplies, type Codec } from "../service.js";
 import { RpcError, RpcStatus } from "../status.js";
 import type { CallOrigin, MprpcController } from "../mprpcController.js";
 import { rpcLimits, type RpcOptions } from "../options.js";
-import { checkSize, type Account, type Authenticator, type SharedLimits } from "./admission.js";
+import { checkSize, type Account, type AdmissionContext } from "./admission.js";
 import { decodeRequest, IncomingRequests, type RequestWindow } from "./decodeRequest.js";
 import { DeferredReply } from "./deferredReply.js";
 import type { MethodTable, RegisteredMethod } from "./methodTable.js";
@@ -24,7 +24,6 @@ import {
   tooManyStreams,
   tooManyWaiting,
   tooMuchMemory,
-  type ServerErrorContext,
 } from "./serverErrors.js";
 import { inBackground } from "../../lib/background.js";
 import { clearTimeout, performance, setTimeout } from "../../lib/timers.js";
@@ -33,15 +32,12 @@ import { clearTimeout, performance, setTimeout } from "../../lib/timers.js";
 export const parkedTimeoutMs = 5_000;
 
 /** State shared by all connections of a provider. */
-export interface ProviderContext {
+export interface ProviderContext extends AdmissionContext {
   readonly options: RpcOptions;
   readonly methods: MethodTable;
-  readonly limits: SharedLimits;
-  readonly authenticate: Authenticator | null;
   readonly rejectUnknownService?: ((name: string) => RpcError | null) | undefined;
   /** `rejected` counts the calls rejected by the provider's limits; it excludes rejections by services. */
   readonly load: { rejected: number };
-  readonly onError: (error: Error, context: ServerErrorContext) => void;
 }
 
 interface UnsentReply {

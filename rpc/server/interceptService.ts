@@ -11,7 +11,13 @@ import {
 } from "../interceptor.js";
 import type { MprpcController } from "../mprpcController.js";
 import type { Codec, MethodDescriptor, RpcService, ServiceDescriptor } from "../service.js";
-import { onIterationEnd, toAsyncIterable } from "../streamSource.js";
+import {
+  createIterator,
+  deferErrors,
+  iterate,
+  onIterationEnd,
+  toAsyncIterable,
+} from "../streamSource.js";
 
 type CopyReply = (codec: Codec<unknown>, reply: unknown) => unknown;
 
@@ -25,7 +31,54 @@ export function interceptService(
   copyReply: CopyReply = copyMessage,
 ): RpcService {
   if (interceptors.length === 0) return service;
-  return new InterceptedService(service, interceptors, copyReply);
+  const guarded = interceptors.map((each) => (next: CallNext) => guardLayer(each(next)));
+  return new InterceptedService(service, guarded, copyReply);
+}
+
+/** Makes `controller.setFailed` act like a throw from `layer`, which is an interceptor or the handler. */
+function guardLayer(layer: CallNext): CallNext {
+  return async (call) => {
+    const { controller } = call;
+    // This failure is the calling interceptor's. It stays pending until that returns, so catching it can't undo it.
+    if (controller.hasPendingFailure) throw controller.error();
+    // Any other failure belongs to an earlier attempt.
+    controller.clearFailure();
+    try {
+      let reply = await layer(call);
+      if (reply.kind === "server_stream")
+        reply = { ...reply, messages: guardMessages(reply.messages, controller) };
+      if (!controller.hasPendingFailure) return reply;
+    } catch (thrown) {
+      if (!controller.hasPendingFailure) throw thrown;
+    }
+    throw controller.raiseFailure();
+  };
+}
+
+/**
+ * Ends a running stream once the call has failed. All layers run at once here, so the failure may be that of the
+ * outermost. It therefore stays pending, and no layer can recover from it.
+ */
+function guardMessages(
+  messages: AsyncIterable<unknown>,
+  controller: MprpcController,
+): AsyncIterable<unknown> {
+  deferErrors(messages);
+  const open = (): AsyncIterator<unknown> => {
+    const iterator = iterate(messages);
+    const next = async (): Promise<IteratorResult<unknown>> => {
+      const result = controller.hasPendingFailure ? null : await iterator.next();
+      if (result === null || controller.hasPendingFailure) {
+        await iterator.return?.();
+        throw controller.error();
+      }
+      // This layer may have recovered from an inner one's failure.
+      if (result.done === true) controller.clearFailure();
+      return result;
+    };
+    return createIterator(next, () => iterator.return?.());
+  };
+  return { [Symbol.asyncIterator]: open };
 }
 
 class InterceptedService implements RpcService {
@@ -40,7 +93,8 @@ class InterceptedService implements RpcService {
     this.descriptor = service.descriptor;
     this.authenticates = service.authenticates === true;
     this.maxRequestBytesInFlight = service.maxRequestBytesInFlight ?? Infinity;
-    this.#unary = chainInterceptors(interceptors, (call) => runHandler(service, call, copyReply));
+    const handler = guardLayer((call) => runHandler(service, call, copyReply));
+    this.#unary = chainInterceptors(interceptors, handler);
     if (service.callStream === undefined) return;
     this.callStream = interceptStreams(service, interceptors, copyReply);
   }
@@ -59,7 +113,7 @@ class InterceptedService implements RpcService {
     try {
       message = unaryMessage(await this.#unary(call));
       // An interceptor may have recovered from a handler failure.
-      call.controller.clearFailure();
+      if (!call.controller.hasPendingFailure) call.controller.clearFailure();
     } catch (thrown) {
       call.controller.setThrown(thrown);
     }
@@ -74,7 +128,7 @@ function interceptStreams(
   copyReply: CopyReply,
 ): NonNullable<RpcService["callStream"]> {
   const ends = new WeakMap<MprpcController, Promise<void>>();
-  const stream = chainStreamInterceptors(interceptors, async ({ method, controller, request }) => {
+  const handler = guardLayer(async ({ method, controller, request }) => {
     // Don't start the handler of a canceled call. It could wait forever for an abort event that has already fired.
     if (controller.isCanceled()) throw controller.abortSignal.reason;
     const messages = await toAsyncIterable(
@@ -91,6 +145,7 @@ function interceptStreams(
       .catch(() => {});
     return { kind: "server_stream", messages: { [Symbol.asyncIterator]: open } };
   });
+  const stream = chainStreamInterceptors(interceptors, handler);
   return async (method, controller, request) => {
     let end!: () => void;
     ends.set(controller, new Promise((resolve) => (end = resolve)));

@@ -36,7 +36,7 @@ export class ServerCall {
   requestBytes: number;
   /** Memory that the call holds in addition to `requestBytes`: its metadata, and the growth from decoding. */
   overheadBytes = 0;
-  /** Non-null if the caller is unauthenticated; see `Authenticator`. */
+  /** Non-null if the caller is unauthenticated; see `CallerClassifier`. */
   authError: RpcError | null = null;
   /** Links of the `ServerCalls` list. */
   previous: ServerCall | null = null;

@@ -100,7 +100,7 @@ export class ServerConnection
     const { maxHeaderBytes, maxRequestBytes: maxBodyBytes } = options;
     this.#limits = { maxHeaderBytes, maxBodyBytes };
     this.#reader = new FrameReader(new RequestHeader(), false, this.#limits, this);
-    const account = new Account(owner.limits, owner.authenticate, () => this.#evict());
+    const account = new Account(owner, () => this.#evict());
     this.#account = account;
     this.#connection = new Connection(socket, this, account.outputLimits);
     this.#dispatch = new ServerDispatch(this.#connection, this.#peer, owner, this, account);
@@ -285,6 +285,7 @@ export class ServerConnection
 
   #rejectBody(header: RequestHeader, error: RpcError, flags: number): void {
     if (this.#protocolVersion !== 2) this.#detectProtocol(header.callId);
+    this.#countRequest(0);
     if ((header.flags & messageFlag) !== 0) this.#dispatch.rejectMessage(header.callId, error);
     else this.#dispatch.reject(header, error, flags);
   }
@@ -312,7 +313,8 @@ export class ServerConnection
    * Pauses the client once its own or the shared request budget for this tick is exhausted, so that other clients and
    * timers are not starved.
    */
-  #countRequest(bytes: number): void {
+  #countRequest(bodyBytes: number): void {
+    const bytes = this.#reader.headerBytes + bodyBytes;
     if (this.#tick !== tick.count) this.#beginTick();
     const hasCapacity =
       this.#privileged || scheduler.spend(Math.ceil((bytes + 1) / bytesPerRequest));

@@ -128,9 +128,7 @@ export class ServerDispatch
     const { bodySize, callId, flags } = header;
     const stream = (flags & messageFlag) === 0 ? null : this.#findStream(callId);
     const authError =
-      stream === null
-        ? this.#account.authenticate(this.#createController(header))
-        : stream.authError;
+      stream === null ? this.#account.classify(this.#createController(header)) : stream.authError;
     const offered = stream?.offered ?? this.#context.methods.find(header);
     const error = checkSize(offered, authError, bodySize) ?? this.#account.checkBytes(bodySize);
     if (error !== null && offered !== null && stream === null)
@@ -310,7 +308,7 @@ export class ServerDispatch
       return;
     }
     const controller = this.#createController(header);
-    const authError = this.#account.authenticate(controller);
+    const authError = this.#account.classify(controller);
     const { bodySize, metadata } = header;
     const rejection =
       checkSize(offered, authError, bodySize) ?? this.runner.checkAdmission(offered, authError);

@@ -7,7 +7,7 @@ import { RpcError, RpcStatus } from "../status.js";
 export interface ServerErrorContext {
   /** Address and port of the client. */
   readonly peer: string;
-  /** `service.method`; empty for connection-level errors. */
+  /** `service.method`, or `classifyCaller` if that hook has failed; empty for connection-level errors. */
   readonly method: string;
 }
 

@@ -1,5 +1,6 @@
 import { existsSync, readFileSync, statSync } from "node:fs";
 import { createPrivateKey, X509Certificate } from "node:crypto";
+import { checkOptionNames, type OptionNames } from "../../lib/optionNames.js";
 import { tlsErrorText } from "./tlsError.js";
 
 /** Maximum PEM file size: about four times a bundle of all public CAs. */
@@ -14,6 +15,8 @@ export interface TlsCredentials {
   /** CAs trusted to issue the peer's certificate. Default: Node's root CAs. */
   readonly ca?: string | Buffer | undefined;
 }
+
+export const credentialNames: OptionNames<TlsCredentials> = { cert: true, key: true, ca: true };
 
 /** Provides credentials that may be rotated at runtime. */
 export interface TlsSource {
@@ -48,8 +51,12 @@ export class TlsFiles implements TlsSource {
   /** Fingerprint of the files' metadata at the last load; empty before the first. */
   #version = "";
 
-  /** The files are not read until `load` is called. If `ownRequired` is false, `cert` and `key` may both be missing. */
+  /**
+   * The files are not read until `load` is called. If `ownRequired` is false, `cert` and `key` may both be missing.
+   * @throws TypeError for an unknown name in `paths`.
+   */
   constructor(paths: TlsFilePaths, ownRequired = true) {
+    checkOptionNames("TlsFiles", paths, credentialNames);
     this.paths = paths;
     this.#ownRequired = ownRequired;
   }
@@ -95,6 +102,7 @@ function read(path: string | undefined): Buffer | undefined {
  * @throws Error naming the invalid input, by path if it came from a file.
  */
 export function checkCredentials(credentials: TlsCredentials, paths: TlsFilePaths = {}): void {
+  checkOptionNames("tls.credentials", credentials, credentialNames);
   const { cert, key, ca } = credentials;
   const certName = paths.cert ?? "credentials.cert";
   const keyName = paths.key ?? "credentials.key";

@@ -1,7 +1,12 @@
 import type { SecureVersion } from "node:tls";
-import type { OptionNames } from "../../lib/optionNames.js";
+import { checkOptionNames, type OptionNames } from "../../lib/optionNames.js";
 import type { PeerIdentity } from "../peerIdentity.js";
-import { checkCredentials, type TlsCredentials, type TlsSource } from "./tlsFiles.js";
+import {
+  checkCredentials,
+  credentialNames,
+  type TlsCredentials,
+  type TlsSource,
+} from "./tlsFiles.js";
 
 /** The TLS options that clients and servers have in common. */
 export interface TlsOptions {
@@ -36,7 +41,10 @@ export interface ServerTlsOptions extends TlsOptions {
 export interface ClientTlsOptions extends Partial<TlsOptions> {
   /** The name that must be in the server's certificate. Default: the channel's host. */
   readonly servername?: string;
-  /** Called after each TLS handshake, before any request is sent. Throw to reject the server. */
+  /**
+   * Called after each TLS handshake, before any request is sent. Return `undefined` or `true` to accept the server. An
+   * exception or any other result, including a promise, rejects it.
+   */
   readonly verifyServer?: (identity: PeerIdentity | undefined) => void;
   /** If false, accepts any certificate, including an attacker's. For testing only. Default: true. */
   readonly rejectUnauthorized?: boolean;
@@ -65,6 +73,17 @@ export const clientTlsOptionNames: OptionNames<ClientTlsOptions> = {
   servername: true,
   verifyServer: true,
 };
+
+/** Like `checkOptionNames`, for TLS options and their credentials. A `TlsSource` may have any members. */
+export function checkTlsOptions(
+  tls: Partial<TlsOptions> | undefined,
+  names: typeof serverTlsOptionNames | typeof clientTlsOptionNames,
+  toError?: (message: string) => Error,
+): void {
+  checkOptionNames("tls", tls, names, toError);
+  if (!("load" in Object(tls?.credentials)))
+    checkOptionNames("tls.credentials", tls?.credentials, credentialNames, toError);
+}
 
 export const defaultTlsMinVersion: SecureVersion = "TLSv1.2";
 

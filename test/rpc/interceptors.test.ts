@@ -7,6 +7,8 @@ import {
   type CallNext,
   type InterceptedReply,
   type Interceptor,
+  type StreamReply,
+  type StreamSource,
 } from "../../rpc/index.js";
 import { callServerStream } from "../../rpc/messageStream.js";
 import { callUnary } from "../../rpc/stub.js";
@@ -305,5 +307,103 @@ describe("provider interceptors", () => {
     const method = { ...watchMethod, serviceName: name };
     const { error } = await collect(callServerStream(openChannel(port), method, {}));
     expect(error?.code).toBe("UNIMPLEMENTED");
+  });
+});
+
+const deny = (controller: MprpcController): void =>
+  controller.setFailed("no", RpcStatus.PERMISSION_DENIED);
+const isDenied = { code: "PERMISSION_DENIED", message: "no" };
+const instead = { kind: "unary", message: { Value: bytes("instead") } } as const;
+
+/** Retries once after any failure, even in the middle of a stream. */
+const retryingAll: Interceptor = (next) => async (call) => {
+  const reply = await next(call).catch(() => next(call));
+  async function* resuming({ messages }: StreamReply): AsyncGenerator {
+    try {
+      yield* messages;
+    } catch {
+      yield* ((await next(call)) as StreamReply).messages;
+    }
+  }
+  return reply.kind === "unary" ? reply : { ...reply, messages: resuming(reply) };
+};
+
+const denyingAfter: Interceptor = (next) => (call) =>
+  next(call).finally(() => deny(call.controller));
+
+describe("setFailed on a server", () => {
+  test.each<[string, Interceptor]>([
+    ["calls next", (next) => next],
+    ["retries", retryingAll],
+    ["replies by itself", () => async () => instead],
+    ["catches the error", (next) => (call) => next(call).catch(() => instead)],
+    ["returns nothing", () => () => undefined as never],
+  ])("acts like a throw, although the interceptor then %s", async (_, rest) => {
+    const seen: unknown[] = [];
+    const outer: Interceptor = (next) => (call) =>
+      next(call).catch((error: unknown) => (seen.push(error), Promise.reject(error)));
+    const denying: Interceptor = (next) => (call) => (deny(call.controller), rest(next)(call));
+    const { feed, errors, channel } = await startFeed({
+      interceptors: [outer, denying, retryingAll],
+    });
+    feed.get = () => expect.unreachable();
+    await expect(get(channel, "k")).rejects.toMatchObject(isDenied);
+    expect(await collect(watch(channel))).toMatchObject({ values: [], error: isDenied });
+    expect(seen).toMatchObject([isDenied, isDenied]);
+    expect([feed.controllers, errors]).toEqual([[], []]);
+  });
+
+  test("after next withholds the reply, and closes the handler's stream", async () => {
+    const { feed, channel } = await startFeed({ interceptors: [denyingAfter, retryingAll] });
+    const stream = feed.streamEndlessly(1);
+    await expect(get(channel, "k")).rejects.toMatchObject(isDenied);
+    expect(await collect(watch(channel))).toMatchObject({ values: [], error: isDenied });
+    await until(() => stream.closed > 0, "the stream is closed");
+  });
+
+  test.each(["yields", "throws", "ends"])(
+    "ends a running stream whose handler then %s",
+    async (action) => {
+      const { feed, channel } = await startFeed({ interceptors: [retryingAll] });
+      const [gate, closed] = [deferred(), deferred()];
+      feed.watch = async function* () {
+        try {
+          yield* texts("one");
+          await gate.promise;
+          if (action === "yields") yield* texts("two");
+          if (action === "throws") throw new RpcError(RpcStatus.UNAVAILABLE, "try again");
+        } finally {
+          closed.resolve();
+        }
+      };
+      const stream = watch(channel);
+      await stream.next();
+      deny(feed.controllers[0]!);
+      gate.resolve();
+      await expect(stream.next()).rejects.toMatchObject(isDenied);
+      await closed.promise;
+      expect(feed.controllers).toHaveLength(1);
+    },
+  );
+
+  test("in a handler can be retried with success, and follows the messages before it", async () => {
+    const { feed, channel } = await startFeed({ interceptors: [retryingAll] });
+    let attempts = 0;
+    feed.get = ({ Key }, controller) => {
+      if (attempts++ === 0) deny(controller);
+      return { Value: Key };
+    };
+    expect(text((await get(channel, "k")).Value)).toBe("k");
+    feed.watch = (_, controller): StreamSource => ({
+      start(output) {
+        output.send({ Value: bytes("pushed") });
+        if (feed.controllers.length === 1) deny(controller);
+        output.end();
+      },
+      onReady() {},
+      onStopped() {},
+    });
+    const { values, error } = await collect(watch(channel));
+    expect([values, error?.code]).toEqual([["pushed", "pushed"], undefined]);
   });
 });

@@ -388,6 +388,37 @@ describe.each(
       await expectUnharmed();
     });
 
+    test("a failure of classifyCaller fails the call, and is reported to onError", async () => {
+      let classify: (() => unknown) | null = null;
+      const { call, service, errors, expectUnharmed } = await start({
+        classifyCaller: () => (classify && classify()) as null,
+      });
+      service.handler = () => expect.unreachable();
+      for (classify of [throwSecret, async () => throwSecret(), () => {}, () => true, Error]) {
+        await expect(call()).rejects.toMatchObject(failure("UNAUTHENTICATED"));
+        const reports = errors
+          .splice(0)
+          .filter(({ message }) => /secret|classifyCaller/.test(message));
+        expect(reports).toHaveLength(1);
+      }
+      classify = null;
+      await expectUnharmed();
+    });
+
+    test.each(["before", "after"])("an interceptor can call setFailed %s next", async (when) => {
+      let [isDenying, runs] = [false, 0];
+      const deny: Interceptor = (next) => async (each) => {
+        const reply = when === "after" ? await next(each) : undefined;
+        if (isDenying) each.controller.setFailed("no", RpcStatus.PERMISSION_DENIED);
+        return reply ?? next(each);
+      };
+      const { call, service } = await start({ interceptors: [deny] });
+      isDenying = true;
+      service.handler = () => (runs++, anyReply);
+      await expect(call()).rejects.toMatchObject(failure("PERMISSION_DENIED", "no"));
+      expect(runs).toBeLessThanOrEqual(when === "after" ? 1 : 0);
+    });
+
     test("a reply that can't be encoded is INTERNAL, and is reported to onError", async () => {
       const { call, service, errors, expectUnharmed } = await start();
       for (const reply of [null, { payload: { body: 1.5 }, aggregated_payload_size: 1.5 }]) {

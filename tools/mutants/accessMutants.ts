@@ -233,4 +233,12 @@ export const accessMutants: readonly Mutant[] = [
     from: "config.isCatchingUp ? null : 0",
     to: "0",
   },
+  {
+    name: "unverified login stays root",
+    breaks: "a client that logged in before its user existed keeps the identity of its secret",
+    layer,
+    file: "kvserver/api/native/accessService.ts",
+    from: "origin.authenticate?.(unverifiedLogin);",
+    to: "void unverifiedLogin;",
+  },
 ];

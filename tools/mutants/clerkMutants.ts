@@ -171,7 +171,7 @@ export const clerkMutants: readonly Mutant[] = [
     breaks: "a new client sends its password to a node in revoked.txt",
     layer,
     file: "rpc/client/dial.ts",
-    from: "tls?.verifyServer?.(peerIdentity(socket as TLSSocket));",
+    from: "checkVerdict(tls?.verifyServer?.(peerIdentity(socket as TLSSocket)));",
     to: "",
   },
   {

@@ -78,4 +78,12 @@ export const http2Mutants: readonly Mutant[] = [
     from: "return this.#unreadBytes * 2 > this.owner.options.streamWindowBytes;",
     to: "return this.#unreadBytes < 0;",
   },
+  {
+    name: "headers charged by their wire size",
+    breaks: "small requests that refer to a large table entry stall the server",
+    layer,
+    file: "rpc/http2/headerReader.ts",
+    from: "scheduler.spend(Math.floor(this.#decoder.listBytes / bytesPerRequest));",
+    to: "",
+  },
 ];

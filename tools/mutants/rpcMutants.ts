@@ -134,4 +134,20 @@ export const rpcMutants: readonly Mutant[] = [
     from: "if (identity?.authorized !== true) return [];",
     to: "if (identity === undefined) return [];",
   },
+  {
+    name: "denied call reaches its handler",
+    breaks: "an interceptor's setFailed is cleared when it calls next",
+    layer,
+    file: "rpc/server/interceptService.ts",
+    from: "if (controller.hasPendingFailure) throw controller.error();",
+    to: "",
+  },
+  {
+    name: "failed classifier admits the caller",
+    breaks: "a call reaches its handler after classifyCaller has thrown",
+    layer,
+    file: "rpc/server/admission.ts",
+    from: "return unclassified;",
+    to: 'return new RpcError(RpcStatus.UNAUTHENTICATED, "");',
+  },
 ];

@@ -53,7 +53,7 @@ export async function servePages(
   { host, port, tls }: PageAddress,
   options: RpcProviderOptions,
 ): Promise<GrpcServer> {
-  const provider = new RpcProvider({ ...options, authenticate: () => anonymous });
+  const provider = new RpcProvider({ ...options, classifyCaller: () => anonymous });
   const server = new GrpcServer(provider, { tls: tls ?? null, http: { pages }, pagesOnly: true });
   await server.listen(host, port);
   return server;

@@ -3,7 +3,7 @@ import { toHex } from "../../../lib/bytes.js";
 import { computeMac, isSameMac } from "../../../lib/secrets.js";
 import { dateNow } from "../../../lib/timers.js";
 import type { Principal } from "../../../rpc/peerIdentity.js";
-import type { Authenticator } from "../../../rpc/index.js";
+import type { CallerClassifier } from "../../../rpc/index.js";
 import type { AccessControl } from "../../requests/accessControl.js";
 import { UserPrincipal } from "../../state/users/clients.js";
 import { createDeniedUser, type User, type Users } from "../../state/users/users.js";
@@ -89,11 +89,11 @@ export class Tokens {
  * Classifies the callers on the etcd port, and sets `controller.origin.principal` from the call's token. A valid token
  * counts even while access control is disabled on this node, which may be lagging.
  */
-export function createEtcdAuthenticator(
+export function createEtcdClassifier(
   access: Pick<AccessControl, "users" | "getUserForOrigin">,
   tokens: Tokens,
   isProtected = false,
-): Authenticator {
+): CallerClassifier {
   return (controller) => {
     // Plaintext on loopback must not grant more access than the RPC port does, so apply the rules for TLS clients.
     if (isProtected && !controller.origin.encrypted)

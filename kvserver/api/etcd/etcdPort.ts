@@ -23,7 +23,7 @@ import { KvService } from "./kvService.js";
 import { LeaseService } from "./leaseService.js";
 import { MaintenanceService } from "./etcdMaintenanceService.js";
 import { getEtcdMetrics } from "./etcdMetrics.js";
-import { createEtcdAuthenticator, Tokens } from "./authTokens.js";
+import { createEtcdClassifier, Tokens } from "./authTokens.js";
 import { WatchService } from "./watchService.js";
 import { wrapService } from "./wrapService.js";
 import { getErrorMessage } from "../../../lib/errors.js";
@@ -67,7 +67,7 @@ export async function openEtcdPort(
     // The store limits the results. A reply adds only their framing.
     maxReplyBytes: kvServer.options.maxResultBytes + MiB,
     ...(tls && { tls }),
-    authenticate: createEtcdAuthenticator(kvServer.access, tokens, security.isProtected),
+    classifyCaller: createEtcdClassifier(kvServer.access, tokens, security.isProtected),
     sharesLimitsWith: config.nodeProvider,
     onError: createCallErrorLogger(log, "etcd API call failed"),
   });
@@ -110,7 +110,7 @@ export async function resolveEtcdAddress(
   if (tls === undefined && security.exposesDataAt(host)) {
     const problem = "anyone on that network could read and modify the data";
     const advice =
-      "set etcdCertFile and etcdKeyFile, or give the node a certificate (etcd clients can't use a shared secret), or trust the network with clientAccess=plaintext";
+      "set etcdCertFile and etcdKeyFile, or give the node a certificate (etcd clients can't use a shared secret), or trust the network with clientAccess=anyone";
     throw new ConfigError("etcdHost", 0, `${problem}; ${advice}`);
   }
   return { host, port: getEtcdPort(options, nodePort), tls };

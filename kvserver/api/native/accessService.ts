@@ -12,6 +12,7 @@ import { unpackOutcome, type PackedOutcome } from "../../state/packedOutcome.js"
 import { applyAccessChange, type ChangeRequest } from "./accessChange.js";
 import { decodeDocument, getRangeGrants, type Secret } from "../../state/users/accessDocument.js";
 import { Users } from "../../state/users/users.js";
+import { unverifiedLogin } from "../../state/users/clients.js";
 
 type Parts = Pick<
   ServiceParts,
@@ -42,6 +43,8 @@ export class AccessService extends Access {
     // enabled.
     else if (access.users.isAuthEnabled || access.users.find(user) !== undefined)
       throw new RpcError(RpcStatus.UNAUTHENTICATED, wrongLoginText, { reason: "unauthenticated" });
+    // The client has asked to be that user, so it must not keep the identity of its secret or certificate.
+    else if (access.getUser(controller).rejection === null) origin.authenticate?.(unverifiedLogin);
     return {};
   }
 

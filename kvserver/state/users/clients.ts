@@ -64,6 +64,12 @@ export class UserPrincipal implements Principal {
 }
 
 /**
+ * A login that was accepted without a check, while access control was disabled. No user has this name, so it counts as
+ * revoked once access control is enabled, and the client logs in again.
+ */
+export const unverifiedLogin = new UserPrincipal("", Uint8Array.of(0));
+
+/**
  * Maps a connection to its effective user:
  *
  * | connection                  | auth off                        | auth on                |
@@ -106,7 +112,7 @@ function denyBadCertificate(
 /** Returns the user that a connection has without a login. */
 function identify(origin: CallOrigin, { v1User }: ClientOptions): UserPrincipal | undefined {
   // `v1User` applies only without TLS. Anyone can open a TLS connection, whereas a node accepts plaintext only on
-  // loopback or with `clientAccess=plaintext`.
+  // loopback or with `clientAccess=anyone`.
   const isPlainV1 = origin.protocolVersion === 1 && origin.encrypted !== true;
   const name = isPlainV1 ? v1User : getCertificateUser(origin.identity);
   return name === "" ? undefined : new UserPrincipal(name);

@@ -69,6 +69,27 @@ describe("before an administrator exists", () => {
       expect(await store.put("a", origin)).toMatchObject({ status: "OK" });
   });
 
+  test.each(["app", "root"])(
+    "an unverified login as %s ends when access control begins",
+    async (user) => {
+      const identity = { authorized: true, subject: "CN=root", subjectAltNames: [] } as never;
+      const [origin, anonymous] = [
+        connection({ encrypted: true, identity }),
+        connection({ encrypted: true }),
+      ];
+      for (const each of [origin, anonymous])
+        expect(await statusOf(AccessMethods.Login, { user, password: "guess" }, each)).toBe("OK");
+      expect(await store.put("a", anonymous)).toMatchObject({ status: "UNAUTHENTICATED" });
+      await store.user("app");
+      expect(await store.put("a", origin)).toMatchObject({ status: "OK" });
+      await store.user("root", { admin: true });
+      expect(await store.put("a", origin)).toMatchObject({ status: "UNAUTHENTICATED" });
+      expect((await store.read({ reads: [{ key: bytes("a") }] }, origin)).status).toBe(
+        "UNAUTHENTICATED",
+      );
+    },
+  );
+
   test("over TLS, only clients with a certificate are allowed", async () => {
     const { status, text } = await store.put("a", connection({ encrypted: true }));
     expect(status).toBe("UNAUTHENTICATED");

@@ -166,7 +166,7 @@ describe("gzip", () => {
   });
 
   test("an unauthenticated caller is held to its size limit, and gets no compressed replies", async () => {
-    const { call } = await start({ authenticate: () => new RpcError(UNAUTHENTICATED, "log in") });
+    const { call } = await start({ classifyCaller: () => new RpcError(UNAUTHENTICATED, "log in") });
     expect(await call("Echo", [packed(Buffer.alloc(2 * KiB))], gzip)).toMatchObject({ flags: [0] });
     expect((await call("Echo", [packed(Buffer.alloc(5 * KiB))], gzip)).status).toBe(
       UNAUTHENTICATED,

@@ -92,7 +92,7 @@ describe.each([1, 2] as const)("HTTP/%i", (version) => {
     const anonymous = new RpcError(RpcStatus.UNAUTHENTICATED, "log in first");
     const { url } = await start({
       maxRequestBytes: 300_000,
-      authenticate: ({ metadata }) => (metadata.has("a") ? null : anonymous),
+      classifyCaller: ({ metadata }) => (metadata.has("a") ? null : anonymous),
     });
     const getStatus = async (length: number, headers = {}): Promise<number> => {
       const exchange = openHttp(`${url}/range`, { version, body: null, headers });
@@ -107,7 +107,7 @@ describe.each([1, 2] as const)("HTTP/%i", (version) => {
 
   test("does not queue a flood of tiny messages for an unauthenticated caller", async () => {
     const { url } = await start({
-      authenticate: () => new RpcError(RpcStatus.UNAUTHENTICATED, "log in first"),
+      classifyCaller: () => new RpcError(RpcStatus.UNAUTHENTICATED, "log in first"),
     });
     expect(
       (await requestHttp(`${url}/watch`, { version, body: "{}".repeat(1000) })).text,

@@ -1,4 +1,4 @@
-import { expect, test } from "vitest";
+import { expect, onTestFinished, test } from "vitest";
 import { Http2Error } from "../../../rpc/http/transport.js";
 import { Setting } from "../../../rpc/http2/frames.js";
 import { RpcError, RpcStatus } from "../../../rpc/index.js";
@@ -22,6 +22,10 @@ import {
   uint32,
   written,
 } from "./support.js";
+import { realEnvironment } from "../../../lib/environment.js";
+import { scheduler } from "../../../rpc/connection/threadScheduler.js";
+import { collectGarbage } from "../../support/memory.js";
+import { intercept } from "../../system/security/cost/meter.js";
 
 const hello = Buffer.from("hello");
 const reset = (id: number): Buffer => frame(type.reset, 0, id, uint32(Http2Error.CANCEL));
@@ -108,7 +112,7 @@ test("a client that keeps exceeding maxStreams is disconnected", async () => {
 
 test("an unauthenticated client that keeps exceeding its streams is disconnected", async () => {
   const { port } = await startGrpc({
-    authenticate: () => new RpcError(RpcStatus.UNAUTHENTICATED, "log in"),
+    classifyCaller: () => new RpcError(RpcStatus.UNAUTHENTICATED, "log in"),
   });
   const client = await FrameClient.connect(port);
   const fields = { ":scheme": "http", ...postTo("/raftKVRpcProctoc.kvServerRpc/Get") };
@@ -263,4 +267,49 @@ test("a SETTINGS frame counts for the streams that it updates", async () => {
   client.send(...Array.from({ length: 1_000 }, (_, i) => setting(Setting.INITIAL_WINDOW_SIZE, i)));
   await until(() => server.endings.length === 1, "the connection is closed");
   expect(String(server.endings[0])).toContain("too many control frames");
+});
+
+/** Adds a field of 3,967 bytes to the HPACK table. The byte 0xbe then stands for it. */
+const largeField = Buffer.concat([
+  Buffer.of(0x40, 1, 0x78, 0x7f, 0x80, 30),
+  Buffer.alloc(3_967, "a"),
+]);
+const requestWith = (id: number, fields: Buffer): Buffer =>
+  frame(type.headers, flag.endHeaders | flag.end, id, Buffer.concat([post, fields]));
+
+test("header lists are charged by their decoded size, and a chunk of them is spread over ticks", async () => {
+  const { server, client } = await startPair();
+  // Each request takes 5 ms on this clock, so two of them spend a tick's budget on a machine of any speed.
+  onTestFinished(() => scheduler.resetBudget());
+  intercept(realEnvironment, "now", (ms) => ms + 5 * server.requests.length);
+  const largest = trackMaxPerTick(() => server.requests.length);
+  const small = Array.from({ length: 300 }, (_, n) =>
+    requestWith(2 * n + 3, Buffer.alloc(4, 0xbe)),
+  );
+  client.send(requestWith(1, largeField), ...small);
+  await client.responded(601);
+  expect(server.requests).toHaveLength(301);
+  expect(largest()).toBeLessThan(10);
+});
+
+test("a header list that decodes to four times the limit closes the connection", async () => {
+  const { client } = await startPair();
+  client.send(requestWith(1, largeField), requestWith(3, Buffer.alloc(16, 0xbe)));
+  await client.next(type.reset, 3);
+  client.send(requestWith(5, Buffer.alloc(17, 0xbe)));
+  expect(await client.goawayCode()).toBe(Http2Error.ENHANCE_YOUR_CALM);
+});
+
+test("streams that are reset while the connection's window is closed are not retained", async () => {
+  const { server, client } = await startPair({}, ({ stream }) => {
+    stream.respond(replyHeaders);
+    stream.send(written(Buffer.alloc(70_000)));
+  });
+  for (let id = 1; id < 200; id += 2) client.send(request(id), reset(id));
+  await client.settled();
+  const streams = server.requests.splice(0).map(({ stream }) => new WeakRef(stream));
+  await client.settled();
+  collectGarbage();
+  expect(streams).toHaveLength(100);
+  expect(streams.filter((it) => it.deref()).length).toBeLessThan(5);
 });

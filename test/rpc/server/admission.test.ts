@@ -7,7 +7,7 @@ import { GrpcServer } from "../../../rpc/grpc/index.js";
 import {
   RpcError,
   RpcStatus,
-  type Authenticator,
+  type CallerClassifier,
   type MethodDescriptor,
   type RpcProvider,
   type RpcProviderOptions,
@@ -22,7 +22,7 @@ import { frame, readReplies } from "../wireFrames.js";
 const { OK, UNAUTHENTICATED, RESOURCE_EXHAUSTED, INVALID_ARGUMENT } = RpcStatus;
 const { maxCalls, maxStreams, maxHandshakeBytes, maxTotalBytes } = unauthenticatedLimits;
 
-const authenticate: Authenticator = ({ metadata, origin }) =>
+const classifyCaller: CallerClassifier = ({ metadata, origin }) =>
   origin.principal !== undefined || metadata.has("token")
     ? null
     : new RpcError(UNAUTHENTICATED, "log in");
@@ -36,7 +36,7 @@ const small = sized(10);
 const manyFields = (count: number): Buffer => Buffer.alloc(2 * count, Buffer.of(0x32, 0));
 
 /** `Echo` replies immediately. `Hold`, `Wait` and `Upload` complete when they are canceled. */
-async function start(options: RpcProviderOptions = { authenticate }) {
+async function start(options: RpcProviderOptions = { classifyCaller }) {
   const seen = { decoded: 0, running: 0 };
   const request = {
     encode: () => {},
@@ -197,7 +197,7 @@ describe("an unauthenticated caller", () => {
     ["Hold", maxCalls],
     ["Wait", maxStreams],
   ])("gets few %s calls, which don't count against users", async (name, limit) => {
-    const { port, seen } = await start({ authenticate, maxTotalCallsInFlight: 2 });
+    const { port, seen } = await start({ classifyCaller, maxTotalCallsInFlight: 2 });
     const client = await rawClient(port);
     const calls = Array.from({ length: limit + 1 }, () => call(name, small));
     expect(await ask(client, Buffer.concat(calls))).toBe(UNAUTHENTICATED);
@@ -229,7 +229,7 @@ describe("an unauthenticated caller", () => {
   });
 
   test("loses its connection to a new client when maxConnections is reached, unlike a user", async () => {
-    const { port, provider, openGrpc } = await start({ authenticate, maxConnections: 150 });
+    const { port, provider, openGrpc } = await start({ classifyCaller, maxConnections: 150 });
     const user = await rawClient(port);
     await ask(user, call("Login", small));
     const oldest = openGrpc();
@@ -284,7 +284,7 @@ describe("maxTotalRequestBytes", () => {
   });
 
   test("is released completely, however calls end", async () => {
-    const { port, provider, openGrpc, seen } = await start({ authenticate, maxCallsInFlight: 2 });
+    const { port, provider, openGrpc, seen } = await start({ classifyCaller, maxCallsInFlight: 2 });
     const [client, session] = [await rawClient(port), openGrpc()];
     const user = { token: "1" };
     client.send(call("Wait", small));

@@ -232,7 +232,7 @@ describe("clientAccess", () => {
   test.each([
     ["authenticated", "", ""],
     ["anonymous", "rpc,admin,etcd", ""],
-    ["plaintext", "rpc,admin,etcd", "rpc,etcd"],
+    ["anyone", "rpc,admin,etcd", "rpc,etcd"],
   ])("%s with certificates", async (clientAccess, overTls, overPlaintext) => {
     const cluster = await start({ clientAccess }, { tls: true });
     expect(await findOpenPorts(cluster, "root")).toBe("rpc,admin,etcd");
@@ -242,7 +242,7 @@ describe("clientAccess", () => {
 
   test.each([
     ["authenticated", ""],
-    ["plaintext", "rpc,admin,etcd"],
+    ["anyone", "rpc,admin,etcd"],
   ])("%s with a secret, for a local process", async (clientAccess, open) => {
     expect(
       await findOpenPorts(await start({ clientAccess, adminHost: "127.0.0.1" }, { secret })),
