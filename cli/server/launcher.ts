@@ -35,6 +35,8 @@ export interface LauncherConfig {
   readonly script: (nodeId: number) => readonly string[];
   /** Rejects if the node does not respond. */
   readonly queryStatus: (node: NodeAddress) => Promise<LaunchedStatus>;
+  /** Undefined if the nodes serve no admin UI. */
+  readonly adminUrl?: string | undefined;
   /** Example commands, printed when the cluster is ready. */
   readonly hints: readonly string[];
   /** Prints one line. */
@@ -47,6 +49,8 @@ export interface LauncherConfig {
 
 const timingDefaults = {
   pollMs: 50,
+  /** Polling interval once the first leader has been elected. */
+  leaderPollMs: 1_000,
   /** Delay before printing a one-time notice that there is no leader yet. */
   noLeaderMs: 10_000,
   /** Grace period between SIGTERM and SIGKILL. */
@@ -87,7 +91,8 @@ class Launcher {
   readonly #children: ChildNode[] = [];
   readonly #startedAt = performance.now();
   #stopRequests = 0;
-  #leaderFound = false;
+  /** The term of the last leader that was announced, or 0. */
+  #term = 0;
   /** Resolves the pending `#wait`. */
   #wake: () => void = () => {};
 
@@ -157,18 +162,17 @@ class Launcher {
 
   /** Returns false if there is no leader yet. */
   #announceLeader(statuses: readonly (LaunchedStatus | undefined)[]): boolean {
-    const { print, hints } = this.#config;
+    const { print, hints, adminUrl } = this.#config;
     const leader = statuses.findIndex(
       (status, id) => status?.role === "leader" && this.#isOwn(id, status),
     );
     if (leader < 0 || this.#stopRequests > 0) return false;
     if (this.#failed() !== undefined) return false;
-    this.#leaderFound = true;
+    this.#term = statuses[leader]!.term;
     const seconds = ((performance.now() - this.#startedAt) / 1000).toFixed(1);
-    print(
-      `Ready after ${seconds} s: node ${leader} is the leader (term ${statuses[leader]?.term})`,
-    );
+    print(`Ready after ${seconds} s: node ${leader} is the leader (term ${this.#term})`);
     this.#printClusters(statuses);
+    if (adminUrl !== undefined) print(`Admin UI: ${adminUrl}`);
     if (hints.length > 0) print("Try:");
     for (const hint of hints) print(`  ${hint}`);
     print("Press Ctrl-C to stop the nodes");
@@ -199,7 +203,7 @@ class Launcher {
       this.#config.printError(
         `Node ${child.id} was removed from the cluster; see "npx mprpc-raft member list"`,
       );
-    else if (this.#leaderFound && this.#stopRequests === 0) {
+    else if (this.#term > 0 && this.#stopRequests === 0) {
       // The cluster exists by now, so a node that has lost its data must not start another one.
       const args = this.#config.script(child.id).filter((it) => it !== "--new-cluster");
       const command = ["node", ...args].map(quoteArgument).join(" ");
@@ -229,8 +233,17 @@ class Launcher {
         this.#config.print("All nodes have exited");
         return;
       }
-      await this.#wait(null);
+      for (const node of this.#config.nodes) void this.#announceIfNewLeader(node);
+      await this.#wait(this.#timing.leaderPollMs);
     }
+  }
+
+  /** The node need not be a child process, because it may have been restarted by hand. */
+  async #announceIfNewLeader(node: NodeAddress): Promise<void> {
+    const status = await this.#config.queryStatus(node).catch(() => undefined);
+    if (status?.role !== "leader" || status.term <= this.#term || this.#stopRequests > 0) return;
+    this.#term = status.term;
+    this.#config.print(`Node ${node.id} is the new leader (term ${status.term})`);
   }
 
   async #stopAll(): Promise<number> {
@@ -255,11 +268,11 @@ class Launcher {
   }
 
   /** Waits until a node exits, a signal arrives or the timeout expires. */
-  #wait(ms: number | null): Promise<void> {
+  #wait(ms: number): Promise<void> {
     return new Promise((resolve) => {
-      const timer = ms === null ? null : setTimeout(() => this.#wake(), ms);
+      const timer = setTimeout(() => this.#wake(), ms);
       this.#wake = () => {
-        if (timer !== null) clearTimeout(timer);
+        clearTimeout(timer);
         this.#wake = () => {};
         resolve();
       };

@@ -25,7 +25,7 @@ import { Maintenance_Stub } from "../../proto/index.js";
 import { MprpcChannel } from "../../rpc/mprpcChannel.js";
 import { checkSecret, createSecretTls } from "../../rpc/tls/sharedSecret.js";
 import { createClientTlsOptions } from "../../rpc/tls/tlsDirectory.js";
-import { readSettings } from "../../kvserver/settings.js";
+import { readSettings, type Settings } from "../../kvserver/settings.js";
 import {
   checkLaunchDirectory,
   launch,
@@ -47,6 +47,8 @@ import {
 import { storageExitCode } from "./storageExitCode.js";
 import { getErrorCode, getErrorMessage } from "../../lib/errors.js";
 import { freePorts } from "../../lib/freePorts.js";
+import { nodeDefaults } from "../../cluster/options.js";
+import { formatAddress, isLoopbackHost, wildcardHosts } from "../../lib/address.js";
 
 const description = `Runs the nodes of a replicated key-value store. Without -i, runs every node in
 the config file as a child process until Ctrl-C. With --join, adds a new node
@@ -137,7 +139,7 @@ async function runOne(args: RunArguments, start: () => Promise<RunningNode>): Pr
 async function runAll(args: RunArguments, terminal: Terminal): Promise<number> {
   const configFile = MprpcConfig.loadFile(args.configPath);
   // Report invalid settings once, instead of once per node.
-  readSettings(configFile, terminal.env, args.settings);
+  const settings = readSettings(configFile, terminal.env, args.settings);
   if (args.certs !== undefined) checkCertsRoot(args.certs, configFile.nodes);
   await checkLaunchDirectory(args.dataDir, configFile.nodes);
   for (const warning of configFile.warnings) terminal.writeErr(`${warning}\n`);
@@ -152,16 +154,31 @@ async function runAll(args: RunArguments, terminal: Terminal): Promise<number> {
     queryStatus: (node) =>
       queryStatus(node, certs && getNodeCertsDirectory(certs, node.id), secret),
     signals: signalsFor(args),
+    adminUrl: getAdminUrl(settings, configFile.nodes[0]!, (certs ?? secret) !== undefined),
     hints: [
       ...(root === undefined || existsSync(root)
         ? []
         : [`npx mprpc-raft cert client ${certs} root`]),
       `npx mprpc-raft kv put x 1 -f ${configPath}${client}`,
       `npx mprpc-raft kv get x -f ${configPath}${client}`,
+      `npx mprpc-raft status -f ${configPath}${client}`,
     ],
     print: (line) => void terminal.writeOut(`${line}\n`),
     printError: (line) => terminal.writeErr(`${line}\n`),
   });
+}
+
+/** Returns undefined if the node serves no admin UI. */
+function getAdminUrl(
+  { node, replica }: Settings,
+  { port }: NodeAddress,
+  hasTls: boolean,
+): string | undefined {
+  const { adminHost, adminPort } = { ...nodeDefaults, ...node };
+  if (adminPort === 0 || replica.commandCodec === "boost") return undefined;
+  const scheme = hasTls && !isLoopbackHost(adminHost) ? "https" : "http";
+  const host = wildcardHosts.includes(adminHost) ? "127.0.0.1" : adminHost;
+  return `${scheme}://${formatAddress(host, adminPort < 0 ? port + 1000 : adminPort)}/`;
 }
 
 /** Catches the case where `KV_CERTS` points to a client certificate instead of the parent directory of all nodes. */

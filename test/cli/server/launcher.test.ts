@@ -62,6 +62,7 @@ class FakeNodes {
       signals: this.signals,
       timing: {
         pollMs: 5,
+        leaderPollMs: 5,
         noLeaderMs: this.leader < 0 ? 20 : 60_000,
         graceMs: this.#modes.includes("stubborn") ? 100 : 20_000,
       },
@@ -115,6 +116,21 @@ describe("the launcher", () => {
     ]);
     expect(pids.filter((pid) => isRunning(pid))).toEqual([]);
     expect(cluster.signals.eventNames()).toEqual([]);
+  });
+
+  test("names each new leader once, even one that was restarted by hand", async () => {
+    const cluster = new FakeNodes("run", "run");
+    cluster.when(
+      "Ctrl-C",
+      () => (cluster.identities = [{ role: "leader", term: 8, processId: 1 }]),
+    );
+    cluster.when("term 8", () => (cluster.identities = [{}, { term: 9 }]));
+    cluster.when("term 9", () => cluster.signals.emit("SIGINT"));
+    await cluster.run();
+    expect(cluster.lines.filter((line) => line.includes("new leader"))).toEqual([
+      "Node 0 is the new leader (term 8)",
+      "Node 1 is the new leader (term 9)",
+    ]);
   });
 
   test("reports nodes that belong to different clusters, or to none", async () => {
