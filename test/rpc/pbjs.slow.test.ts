@@ -1,4 +1,4 @@
-import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
+import { readFileSync, writeFileSync } from "node:fs";
 import { beforeAll, expect, test } from "vitest";
 import { loadSchema } from "../../rpc/gen/schema.js";
 import { execute } from "../support/subprocess.js";
@@ -136,13 +136,12 @@ export async function misuse(stub: rpc.Stub<typeof descriptor>) {
 
 beforeAll(async () => {
   protos.write({ ...files, "program.ts": program, "guide.ts": getBlocks("ts") });
-  mkdirSync(protos.path("pbjs"));
   const paths = [protos.path("shop.proto"), protos.path("echo.proto")];
   const schema = loadSchema(paths, [protos.directory]).descriptorSet;
   for (const name of ["shop", "echo"]) {
     writeFileSync(protos.path(`${name}.binpb`), schema);
-    const flags = /npx pbjs ([^`]*)/.exec(guide)![1]!.replaceAll("shop", name);
-    await runNode(`../../node_modules/protobufjs-cli/bin/pbjs ${flags}`);
+    const command = /`([^`]*npx pbjs [^`]*)`/.exec(guide)![1]!.replaceAll("shop", name);
+    await execute("sh", ["-c", command], { cwd: protos.directory });
   }
   const compilerOptions = { strict: true, module: "nodenext", target: "es2023", types: ["node"] };
   protos.write({ "tsconfig.json": JSON.stringify({ compilerOptions }) });

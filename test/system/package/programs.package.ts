@@ -4,7 +4,7 @@ import path from "node:path";
 import { beforeAll, expect, it } from "vitest";
 import { waitTimeoutMs } from "../../support/eventually.js";
 import { freePorts } from "../../support/freePorts.js";
-import { execute } from "../../support/subprocess.js";
+import { execute, Subprocess } from "../../support/subprocess.js";
 import { shareTempDir } from "../../support/tempDir.js";
 import { mprpc, packageDir, startServer } from "./installed.js";
 import { Page } from "./page.js";
@@ -143,11 +143,18 @@ it("the first program in docs/guides/connections.md prints the documented output
   expect(await run(code)).toBe(page.code("text")[0]);
 });
 
-it("the Raft class", async () => {
-  const [port] = await freePorts(1);
-  const page = readPage("docs/guides/raft.md");
-  const code = blocks(page, "ts").replace("7101", `${port}`);
-  expect(await runTyped(code)).toBe("entry 2: 42\n");
+it("the program in docs/guides/raft.md runs on three nodes", async () => {
+  const ports = await freePorts(3);
+  const code = blocks(readPage("docs/guides/raft.md"), "ts").replace(
+    "7101, 7102, 7103",
+    ports.join(),
+  );
+  for (const file of ["counter.ts", "counter.mjs"]) await writeFile(path.join(dir, file), code);
+  await compile("counter.ts");
+  const nodes = ports.map((_, me) => new Subprocess(["counter.mjs", `${me}`], { cwd: dir }));
+  for (const node of nodes) await node.prints(": 42\n");
+  for (const { child } of nodes) child.kill("SIGINT");
+  for (const node of nodes) expect(await node.result()).toMatchObject({ code: 0, err: "" });
 });
 
 it.each(["rpc", "grpc"])(
