@@ -15,7 +15,7 @@ import type { ChannelCredentials } from "../rpc/authentication.js";
 import { MprpcChannel, type ChannelOptions } from "../rpc/mprpcChannel.js";
 import { rpcDefaults, resolveRpcOptions, type RpcOptions } from "../rpc/options.js";
 import { callOptionNames, type CallOptions } from "./calls/call.js";
-import { Calls, checkTimeout } from "./calls/calls.js";
+import { Calls, checkTimeout, type CallsConfig } from "./calls/calls.js";
 import { isFromLeader } from "./memberList.js";
 import type { ClerkNode, Endpoint } from "./endpoint.js";
 import type { ServerNode } from "./serverNode.js";
@@ -40,7 +40,6 @@ import { Updates } from "./calls/updates.js";
 import { View } from "./view.js";
 import { inBackground } from "../lib/background.js";
 import { queueMicrotask } from "../lib/timers.js";
-import type { ViewConfig } from "./clusterView.js";
 import type { Clock } from "./clock.js";
 
 export type { NodeStatus };
@@ -80,7 +79,7 @@ export interface ClerkSettings extends Overrides<ClerkOptions>, Security {
   readonly rpc?: Overrides<RpcOptions> | undefined;
   /**
    * Creates the stub for one address. Default: a `RaftServerRpcUtil` over TCP. Pass `credentials` to the channel: they
-   * check the server's cluster ID and certificate, and log in. Such stubs emit no connection events.
+   * check the server's cluster ID and certificate, and log in. Such stubs emit no connection events or warnings.
    * @internal
    */
   readonly connect?:
@@ -230,13 +229,17 @@ export class Clerk extends Namespace {
     // Listeners run on their own stack, so that their calls and exceptions can't interrupt the Clerk's code.
     const emit: Emit = (name, event) =>
       inBackground(() => queueMicrotask(() => events.emit(name, event)));
-    const config: ViewConfig = {
+    const config: CallsConfig = {
       options,
       environment,
       configured: addresses,
       pinnedId: getPinnedId(nodes, settings.clusterId),
       mayBeCpp: login === undefined && security.tls === undefined,
       onRestore: () => leases.onRestore(),
+      onOutage(text) {
+        if (connect !== undefined || events.listenerCount("connectionError") > 0) return;
+        process.emitWarning(text, { code: "mprpc-raft/unreachable" });
+      },
       accepts: (address, isRemoved) =>
         (isRemoved || settings.discover !== false) && mayConnect(policy, address, isRemoved),
       connect(address, endpoint) {
@@ -276,7 +279,8 @@ export class Clerk extends Namespace {
    * ```
    *
    * Listeners are optional: calls are retried regardless, and report their own errors. An exception in a listener
-   * becomes an `uncaughtException`, and does not affect the Clerk.
+   * becomes an `uncaughtException`, and does not affect the Clerk. Without a `connectionError` listener, a wait
+   * without a timeout that has been failing for 30 s, such as a worker's, causes one process warning.
    * @throws ClerkError INVALID_ARGUMENT for an unknown event.
    */
   on<Name extends keyof ClerkEvents>(name: Name, listener: Listener<Name>): this {

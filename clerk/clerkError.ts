@@ -140,3 +140,10 @@ export function checkOptions(
   if (signal !== undefined && typeof signal?.addEventListener !== "function")
     throw invalidArgument(`${owner}: signal must be an AbortSignal, such as controller.signal`);
 }
+
+/** @throws ClerkError INVALID_ARGUMENT unless the first argument of a recipe or an adapter is a Clerk or a namespace. */
+export function checkNamespace(namespace: { readonly reserved: unknown }): void {
+  if (typeof namespace?.reserved === "function") return;
+  const problem = "the first argument must be a Clerk, such as node.clerk, or a namespace";
+  throw invalidArgument("then" in Object(namespace) ? `${problem}: await the promise` : problem);
+}

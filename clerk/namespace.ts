@@ -1,6 +1,6 @@
 import { formatValue, getErrorCode } from "../lib/errors.js";
 import { noBytes, toLatin1 } from "../lib/bytes.js";
-import type { OptionNames } from "../lib/optionNames.js";
+import { rejectExtraArguments, type OptionNames } from "../lib/optionNames.js";
 import { nextTick } from "../lib/timers.js";
 import {
   OperationKind,
@@ -150,6 +150,7 @@ export class Namespace<In = string | Uint8Array, Out = string> {
 
   /** Returns a nested namespace for the keys that start with `prefix`. */
   namespace(prefix: Key): Namespace<In, Out> {
+    rejectExtraArguments(arguments, 1, "pass options such as ttlMs to each call", invalidArgument);
     return new Namespace(this.#calls, this.#leases, this.#updates, this.#view.below(prefix));
   }
 

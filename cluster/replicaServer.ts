@@ -23,6 +23,7 @@ import type { ReplicaParts } from "./replica/replicaParts.js";
 import type { RequestError } from "./requestError.js";
 import { StateChecks } from "./replica/stateChecks.js";
 import type { RawStateMachine, StateMachineFactory } from "./rawStateMachine.js";
+import { warnWithCause } from "../lib/warnings.js";
 
 type Status = mprpc.maintenance.v1.StatusReply.$Properties;
 
@@ -80,7 +81,8 @@ export abstract class ReplicaServer<
   readonly checks: StateChecks;
   readonly audit: Audit;
   /** Called if a command could not be applied. No requests are served afterwards. */
-  onFailure: (error: Error) => void = () => {};
+  onFailure: (error: Error) => void = (cause) =>
+    warnWithCause(new Error("the state machine has stopped", { cause }));
   readonly #applying: Promise<void>;
 
   protected constructor(

@@ -14,7 +14,10 @@
 import type { Clerk } from "../clerk/clerk.js";
 import { inBackground } from "../lib/background.js";
 import { asError } from "../lib/errors.js";
+import { guardLogger, type Logger } from "../lib/logger.js";
 import { clearTimeout, setImmediate, setTimeout, sleep } from "../lib/timers.js";
+import { maxSilentOutageMs } from "../lib/warnings.js";
+import { warningLogger } from "./findingWarnings.js";
 
 /**
  * - "owner": the node runs in this process.
@@ -39,6 +42,7 @@ const maxLeaderlessMs = 3_000;
 /** Polling interval of `ready`, which grows with the time that has passed. */
 const minPollMs = 2;
 const maxPollMs = 100;
+const outageCheckMs = 1_000;
 
 /** Links a process to the cluster, and tells its subscribers about the leader and the quorum. It runs until the last one leaves. */
 export abstract class ClusterLink {
@@ -62,6 +66,13 @@ export abstract class ClusterLink {
   #failure: Error | undefined;
   #ready: Promise<void> | undefined;
   #quorumTimer: NodeJS.Timeout | undefined;
+  protected readonly log: Logger;
+  /** Set while no leader is known. */
+  protected outage: { isReported: boolean } | undefined;
+
+  constructor(log: Logger | undefined) {
+    this.log = guardLogger(log ?? warningLogger);
+  }
 
   /** Aborted when the last subscriber leaves, or the node fails. */
   get stopping(): AbortSignal {
@@ -124,9 +135,13 @@ export abstract class ClusterLink {
   /** Runs until `stopping` is aborted. */
   protected abstract run(onStarted: () => void): Promise<void>;
   protected abstract isReady(): Promise<boolean>;
+  /** Says why no leader is known. Resolves to undefined if that is no failure, or if the node's `FindingLog` reports it. */
+  protected abstract explainOutage(): Promise<string | undefined>;
 
   protected setLeader(leader: number | undefined): void {
     this.leader = leader;
+    if (leader !== undefined) this.outage = undefined;
+    else if (this.outage === undefined) void this.#reportOutage();
     if (leader !== undefined) this.#setQuorum(true);
     else this.#quorumTimer ??= setTimeout(() => this.#confirmNoQuorum(), maxLeaderlessMs).unref();
     this.notify((it) => it.onChange());
@@ -143,6 +158,21 @@ export abstract class ClusterLink {
   /** Ends early if the node stops, and does not keep the process alive. */
   protected pause(ms: number): Promise<void> {
     return sleep(ms, this.stopping, { ref: false });
+  }
+
+  /** Warns once if the outage lasts. It counts checks, so that a blocked or suspended process does not blame its peers. */
+  async #reportOutage(): Promise<void> {
+    const outage = { isReported: false };
+    this.outage = outage;
+    const isDue = () => this.outage === outage && !outage.isReported && !this.stopping.aborted;
+    for (let ms = 0; isDue(); ms += outageCheckMs) {
+      const text = ms >= maxSilentOutageMs && (await this.explainOutage().catch(() => undefined));
+      if (text && isDue()) {
+        outage.isReported = true;
+        this.log.warn({ finding: "unreachable" }, text);
+      }
+      await this.pause(outageCheckMs);
+    }
   }
 
   /** If the event loop was blocked, a message about a new leader may still be unread when the timer fires. */

@@ -4,7 +4,7 @@ import { callMethod } from "../clerk/clusterMembers.js";
 import { backoffMs } from "../lib/backoff.js";
 import { ConfigError } from "../lib/configError.js";
 import { getErrorCode, getErrorMessage, asError } from "../lib/errors.js";
-import { guardLogger, type Logger } from "../lib/logger.js";
+import type { Logger } from "../lib/logger.js";
 import { StorageError } from "../lib/files/storageError.js";
 import { checkStoreUser } from "../lib/files/storeUser.js";
 import { findShortage } from "../lib/shortage.js";
@@ -14,7 +14,7 @@ import type { MprpcChannel } from "../rpc/mprpcChannel.js";
 import { RpcError } from "../rpc/status.js";
 import { LeaseHolder } from "./leaseHolder.js";
 import { LocalClerk, LocalRoute } from "./localClerk.js";
-import { WorkerController } from "./workerController.js";
+import { WorkerController, type WriteLog } from "./workerController.js";
 import { hasPort, type WorkerOptions } from "./options.js";
 import { hasOwnerFile, findOwnerFailure, matchesOwner } from "./ownerFile.js";
 import { openSingleChannel } from "./portSocket.js";
@@ -40,6 +40,8 @@ const maxSilentSeconds = 10;
 const outageSeconds = 2;
 /** A start fails if it can neither attach nor lock this many times in a row. A takeover never gives up. */
 const maxStartAttempts = 8;
+/** The findings that say no more than `explainOutage` does. */
+const outageFindings: readonly unknown[] = ["no-leader", "node-down"];
 const minRetryMs = 10;
 const maxRetryMs = 1_000;
 
@@ -64,7 +66,7 @@ export class DirectoryLink extends ClusterLink {
   #attachProblem = "";
 
   constructor(config: DirectoryLinkConfig) {
-    super();
+    super(config.log);
     this.#config = config;
     this.route = new LocalRoute(config.options.dataDir);
     this.clerk = new LocalClerk(this.route);
@@ -105,6 +107,20 @@ export class DirectoryLink extends ClusterLink {
       false,
     );
     return reply.is_ready && this.leader !== undefined;
+  }
+
+  /** A node has no `FindingLog` until it has a cluster, and each turn of a process starts a new one. */
+  protected async explainOutage(): Promise<string | undefined> {
+    const takesTurns = this.#state?.awaits_peer === true && !this.#turn.isDue;
+    if (this.id !== -1 && !takesTurns) return undefined;
+    const members = await this.status();
+    const errors = members.flatMap(({ id, problem }) => (id !== this.id && problem) || []);
+    const waitingFor = members[0]?.status?.waitingFor;
+    if (waitingFor) return `the node has no cluster yet: ${waitingFor}`;
+    if (!takesTurns) return undefined;
+    const advice =
+      "check that the peers are running, that its address leads to this process, and that the secret or certificate is right";
+    return [`no peer has connected to the node: ${advice}`, ...errors].join("; ");
   }
 
   protected run(onStarted: () => void): Promise<void> {
@@ -154,8 +170,15 @@ export class DirectoryLink extends ClusterLink {
     if (failure !== undefined) throw failure;
     const { storeId, commitIndex } = this.route;
     const thread = new WorkerController(
-      { options, custom: machine?.custom, lockTimeoutMs, storeId, commitIndex },
-      log,
+      {
+        options,
+        custom: machine?.custom,
+        lockTimeoutMs,
+        storeId,
+        commitIndex,
+        hasLogger: log !== undefined,
+      },
+      this.#createTurnLog(),
     );
     const follow = async (): Promise<void> => {
       this.route.thread = thread;
@@ -181,12 +204,19 @@ export class DirectoryLink extends ClusterLink {
     if (this.stopping.aborted) return;
     this.route.thread = undefined;
     this.#turn.onGaveWay();
-    const advice =
-      "check that the peers are running, that its address leads to this process, and that the secret or certificate is right";
-    guardLogger(log).warn(
-      {},
-      `no peer has connected to the node, so another process takes it over: ${advice}`,
-    );
+    this.log.info({}, "no peer has connected to the node, so another process takes it over");
+  }
+
+  /** Passes on the log of one turn, except for an outage that this process has reported before. */
+  #createTurnLog(): WriteLog {
+    const earlier = this.outage?.isReported === true ? this.outage : null;
+    return (level, fields, message) => {
+      if (this.outage !== undefined && outageFindings.includes(fields.finding)) {
+        if (this.outage === earlier) return;
+        this.outage.isReported = true;
+      }
+      this.log[level](fields, message);
+    };
   }
 
   /** Follows the node's state until the connection ends. Resolves to false if no owner has responded. */

@@ -1,7 +1,10 @@
+import { describeOutage } from "../clerk/calls/outcome.js";
 import { Clerk, getInternals, type ClerkSettings } from "../clerk/clerk.js";
 import type { ClerkError } from "../clerk/clerkError.js";
 import type { MemberList } from "../clerk/memberList.js";
+import type { Logger } from "../lib/logger.js";
 import { ClusterLink } from "./clusterLink.js";
+import type { NetworkOptions } from "./options.js";
 
 const pollMs = 1_000;
 const pollTimeoutMs = 2_000;
@@ -10,14 +13,22 @@ const pollTimeoutMs = 2_000;
 export class NetworkLink extends ClusterLink {
   readonly role = "client";
   protected readonly clerk: Clerk;
+  readonly #whyClient: string;
 
-  constructor(peers: readonly string[], settings: ClerkSettings) {
-    super();
-    this.clerk = new Clerk(peers, settings);
+  constructor(
+    { address, peers }: NetworkOptions,
+    settings: ClerkSettings,
+    log: Logger | undefined,
+  ) {
+    super(log);
+    this.clerk = createQuietClerk(peers, settings);
+    this.#whyClient = `${address} is not listed in peers, so this instance is a client`;
+    this.log.info({ address }, this.#whyClient);
   }
 
   protected async run(onStarted: () => void): Promise<void> {
     this.stopping.addEventListener("abort", () => void this.clerk.close());
+    this.setLeader(undefined);
     onStarted();
     while (!this.stopping.aborted) {
       await this.#poll();
@@ -36,6 +47,10 @@ export class NetworkLink extends ClusterLink {
     return this.leader !== undefined;
   }
 
+  protected async explainOutage(): Promise<string> {
+    return `${this.#whyClient}, and ${describeOutage(getInternals(this.clerk).calls.view)}`;
+  }
+
   async #poll(): Promise<void> {
     const { view } = getInternals(this.clerk).calls;
     // Pass no timeout, so that `fetchList` replaces the connection if it gets no response.
@@ -43,6 +58,11 @@ export class NetworkLink extends ClusterLink {
     const lists = own?.leader === undefined ? await view.survey(pollTimeoutMs, hasLeader) : [own];
     this.setLeader(lists.find(hasLeader)?.leader);
   }
+}
+
+/** The link reports an outage for all Clerks of its instance. A listener keeps them from doing so themselves. */
+export function createQuietClerk(peers: readonly string[], settings: ClerkSettings): Clerk {
+  return new Clerk(peers, settings).on("connectionError", () => {});
 }
 
 function hasLeader({ leader }: MemberList): boolean {

@@ -1,8 +1,9 @@
 import { EventEmitter } from "node:events";
-import { ClerkError } from "../clerk/clerkError.js";
+import { ClerkError, invalidArgument } from "../clerk/clerkError.js";
 import { maxFlushMs } from "../clerk/options.js";
 import { keepProcessAlive } from "../lib/environment.js";
 import { setAsyncDispose } from "../lib/asyncDispose.js";
+import { rejectExtraArguments } from "../lib/optionNames.js";
 import { SplitBrainError } from "../lib/splitBrainError.js";
 import { nextTick, performance, queueMicrotask, setImmediate } from "../lib/timers.js";
 import type { NodeStatus } from "../proto/nodeStatus.js";
@@ -140,10 +141,12 @@ export class PublicHandle extends EventEmitter<NodeEvents> {
    * If the node has been without a leader since it was last ready, the next call checks again.
    *
    * There is no timeout. A new cluster forms only once all its instances are running, so don't wait for one instance to
-   * be ready before you start the next.
+   * be ready before you start the next. A wait that keeps failing is reported: see `EmbedOptions.log`.
    * @throws ClerkError CLOSED if the node is closed or fails first; UNAUTHENTICATED if a client is rejected.
    */
   ready(): Promise<void> {
+    const advice = "ready has no timeout or signal, so use Promise.race to limit the wait";
+    rejectExtraArguments(arguments, 0, advice, invalidArgument);
     return (this.#ready ??= this.#call(() => this.#link.ready()).catch((error: unknown) => {
       this.#ready = undefined;
       throw error;

@@ -1,10 +1,10 @@
-import { Clerk, getInternals } from "../clerk/clerk.js";
+import { type Clerk, getInternals } from "../clerk/clerk.js";
 import { type Login } from "../clerk/login.js";
 import { type ClerkOptions } from "../clerk/options.js";
 import type { SettingsOf } from "../cluster/settings.js";
 import type { kvTables } from "../kvserver/settings.js";
 import { listenToAbort, stopListeningToAbort } from "../lib/abortListeners.js";
-import { NetworkLink } from "./networkLink.js";
+import { createQuietClerk, NetworkLink } from "./networkLink.js";
 import { LocalClerk } from "./localClerk.js";
 import { DirectoryLink } from "./directoryLink.js";
 import { PublicHandle } from "./publicHandle.js";
@@ -19,7 +19,6 @@ import { createHash } from "node:crypto";
 import { processWide } from "./processWide.js";
 import type { ClusterLink } from "./clusterLink.js";
 import type { Clock } from "../clerk/clock.js";
-import { guardLogger } from "../lib/logger.js";
 
 /**
  * The settings of a key-value node. Names that end in `Ms` are in milliseconds, and those that end in `Bytes` in bytes.
@@ -90,14 +89,10 @@ export async function startNode(options: StartNodeOptions): Promise<EmbeddedNode
   };
   signal?.throwIfAborted();
   if (isClient(resolved)) {
-    const { address, peers } = network!;
+    const { peers } = network!;
     const remote = { ...settings, tls: certs, ...(secret !== undefined && { secret }) };
-    const client = share([peers, remote], () => new NetworkLink(peers, remote));
-    guardLogger(log).info(
-      { address },
-      `${address} is not listed in peers, so this instance is a client`,
-    );
-    return new EmbeddedNode(client, new Clerk(peers, remote)).open(signal);
+    const client = share([peers, remote], () => new NetworkLink(network!, remote, log));
+    return new EmbeddedNode(client, createQuietClerk(peers, remote)).open(signal);
   }
   const member = share(
     [dataDir, network?.address],

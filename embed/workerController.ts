@@ -1,35 +1,40 @@
 import type { Socket } from "node:net";
 import { MessageChannel, type Worker } from "node:worker_threads";
 import { maxFlushMs } from "../clerk/options.js";
-import { guardLogger, type Logger } from "../lib/logger.js";
+import type { LogLevel } from "../lib/logger.js";
 import { codedError, getErrorCode, getErrorMessage } from "../lib/errors.js";
 import { findShortage } from "../lib/shortage.js";
 import { mprpc, WorkerThread_Stub } from "../proto/index.js";
 import type { MprpcChannel } from "../rpc/mprpcChannel.js";
-import { warningLogger } from "./findingWarnings.js";
 import { createPortSocket, openSingleChannel, unrefForever } from "./portSocket.js";
 import { spawnWorker } from "./spawnWorker.js";
 import { decodeError, type WorkerData } from "./workerData.js";
 
 const { Kind } = mprpc.embedded.v1.ThreadEvent;
 
+export type WriteLog = (
+  level: LogLevel,
+  fields: { finding?: string; err?: Error },
+  message: string,
+) => void;
+
 /** Starts and stops the node's worker thread. The node runs there so that a busy application can't delay its heartbeats. */
 export class WorkerController {
   readonly channel: MprpcChannel;
   readonly #worker: Worker;
-  readonly #log: Logger;
+  readonly #log: WriteLog;
   readonly #stub: WorkerThread_Stub;
 
-  constructor(data: Omit<WorkerData, "port" | "hasLogger">, log: Logger | undefined) {
+  constructor(data: Omit<WorkerData, "port">, log: WriteLog) {
     const { port1, port2 } = new MessageChannel();
     try {
-      this.#worker = spawnWorker({ ...data, hasLogger: log !== undefined, port: port2 }, [port2]);
+      this.#worker = spawnWorker({ ...data, port: port2 }, [port2]);
     } catch (error) {
       port1.close();
       throw toStartError(error);
     }
     this.#worker.unref();
-    this.#log = guardLogger(log ?? warningLogger);
+    this.#log = log;
     this.channel = openSingleChannel(() => unrefForever(createPortSocket(port1)));
     this.#stub = new WorkerThread_Stub(this.channel);
   }
@@ -71,7 +76,8 @@ export class WorkerController {
 
   #writeLog({ level, fields, error, message }: mprpc.embedded.v1.ThreadEvent): void {
     const err = decodeError(error);
-    this.#log[level as keyof Logger](
+    this.#log(
+      level as LogLevel,
       { ...(JSON.parse(fields) as object), ...(err && { err }) },
       message,
     );

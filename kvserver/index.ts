@@ -26,7 +26,7 @@ export interface KvServer {
   readonly applyChan: ApplyChan;
   /** Register these with the `RpcProvider` that serves the node's `RaftService`. */
   readonly services: readonly RpcService[];
-  /** Called if a command or a snapshot can't be applied. The server then serves no more requests. */
+  /** Called if a command or a snapshot can't be applied. The server then serves no more requests. Default: a process warning. */
   onFailure: (error: Error) => void;
   /** Completes the writes that C++ clerks can't retry safely, which takes at most 7 s. Call it first in a shutdown. */
   drain(): Promise<void>;

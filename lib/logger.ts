@@ -10,7 +10,11 @@ export interface Logger {
   warn(fields: object, message: string): void;
   /** Logs a failure, such as one that stops the node. */
   error(fields: object, message: string): void;
+  /** If this returns true at the start, `Raft` also logs each vote and each batch of entries. An embedded node never does. */
+  isLevelEnabled?(level: "debug"): boolean;
 }
+
+export type LogLevel = "debug" | "info" | "warn" | "error";
 
 function nothing(): void {}
 
@@ -29,7 +33,21 @@ export function guardLogger(log: Logger | undefined): Logger {
     if (!hasWarned) process.emitWarning(`the node's logger has failed: ${getErrorMessage(error)}`);
     hasWarned = true;
   };
-  const at = (level: keyof Logger) => (fields: object, message: string) =>
+  const at = (level: LogLevel) => (fields: object, message: string) =>
     void new Promise((resolve) => resolve(log[level](fields, message))).catch(onError);
-  return { debug: at("debug"), info: at("info"), warn: at("warn"), error: at("error") };
+  const isLevelEnabled = (level: "debug"): boolean => {
+    try {
+      return log.isLevelEnabled?.(level) === true;
+    } catch (error) {
+      onError(error);
+      return false;
+    }
+  };
+  return {
+    debug: at("debug"),
+    info: at("info"),
+    warn: at("warn"),
+    error: at("error"),
+    isLevelEnabled,
+  };
 }

@@ -45,6 +45,7 @@ import type { RaftPeer } from "./raftPeer.js";
 import { checkTerm } from "./raftRpcUtil/checkRequests.js";
 import { createSecret } from "../lib/secrets.js";
 import { snapshotFits } from "./persister/diskReserve.js";
+import { warnWithCause } from "../lib/warnings.js";
 
 /**
  * Followers that have not learned of a commit after this long are told, so that their watches and lock waiters need
@@ -74,9 +75,10 @@ export class Raft {
   onMembers: () => void = () => {};
   /**
    * Called once on a fatal error: a disk failure or an invariant violation. The node stops acknowledging requests, and
-   * the owner should exit the process.
+   * the owner should exit the process. Default: a process warning.
    */
-  onFailure: (error: Error) => void = () => {};
+  onFailure: (error: Error) => void = (cause) =>
+    warnWithCause(new Error("Raft has stopped", { cause }));
   /** @internal */
   readonly proposalLatency = new ProposalLatency();
   /** The effective options, including defaults. */
@@ -84,6 +86,9 @@ export class Raft {
   readonly #config: RaftConfig;
   readonly #environment: RaftEnvironment;
   readonly #log: Logger;
+  /** Undefined unless the debug level is on, so that the lines about votes and batches cost nothing by default. */
+  readonly #debugLog: Logger | undefined;
+  #loggedCommitIndex = 0;
   readonly #clock: CoreClock;
   readonly #peers = new Map<number, RaftPeer>();
   /** The latest and the committed member list, as last reported through `onMembers`. */
@@ -117,6 +122,7 @@ export class Raft {
     this.options = { ...raftDefaults, ...config.options };
     this.#environment = config.environment ?? realEnvironment;
     this.#log = guardLogger(config.log);
+    if (this.#log.isLevelEnabled?.("debug") === true) this.#debugLog = this.#log;
     const { minElectionTimeoutMs } = this.options;
     this.#clock = new CoreClock(this.#environment, minElectionTimeoutMs, () => this.#drain());
   }
@@ -161,7 +167,7 @@ export class Raft {
       },
       this.#environment.now(),
     );
-    this.#recoveredCommitIndex = this.#core.log.commitIndex;
+    this.#recoveredCommitIndex = this.#loggedCommitIndex = this.#core.log.commitIndex;
     this.#snapshots = new Snapshots(persister, this.options, this.#environment, this.#log);
     this.#feed = new ApplyFeed(applyChan, {
       log: this.#core.log,
@@ -644,10 +650,20 @@ export class Raft {
     this.#deliver(ready);
     for (const transfer of ready.snapshots) this.#transferSnapshot(transfer);
     for (const fetch of ready.fetches) this.#fetchEntries(fetch);
+    if (this.#debugLog !== undefined) this.#logBatches(ready);
     this.#save(ready);
     this.#feed.committed(ready.commitIndex);
     this.proposalLatency.committed(ready.commitIndex, this.#clock.nowMs);
     for (const read of ready.reads) this.#reads.confirm(read.round, read.index);
+  }
+
+  #logBatches({ entries, commitIndex }: Ready): void {
+    const log = (first: number, last: number, text: string): void =>
+      this.#log.debug({ node: this.#me, first, last, term: this.#core.log.term(last) }, text);
+    if (entries.length > 0) log(entries[0]!.index, entries.at(-1)!.index, "appended entries");
+    if (commitIndex <= this.#loggedCommitIndex) return;
+    log(this.#loggedCommitIndex + 1, commitIndex, "committed entries");
+    this.#loggedCommitIndex = commitIndex;
   }
 
   #syncPeers(): void {
@@ -754,6 +770,10 @@ export class Raft {
     }
     peer.RequestVote(request, (reply) => {
       if (!this.#isValidReply(to, reply)) return;
+      this.#debugLog?.debug(
+        { node: this.#me, peer: to, term: request.term, peerTerm: reply.term },
+        `${request.preVote ? "pre-vote" : "vote"} ${reply.voteGranted ? "granted" : "denied"}`,
+      );
       this.#input((core) => core.requestVoteReplied(to, request, reply));
     });
   }

@@ -406,7 +406,7 @@ export class MprpcChannel implements RpcChannel {
       expire(call);
       return !call.ended && call.deadline > now;
     });
-    const text = `no reply from ${this.#address} before the deadline`;
+    const text = `no reply from ${this.#address} (timed out)`;
     for (const call of expired) {
       call.fail(text, RpcStatus.DEADLINE_EXCEEDED, call.carrier === null);
     }

@@ -17,6 +17,7 @@ import { ServerConnection, type ServerConnectionOwner } from "./server/serverCon
 import type { ServerErrorContext } from "./server/serverErrors.js";
 import type { MethodDescriptor, RpcService, ServiceDescriptor } from "./service.js";
 import type { Address } from "./tcpPort.js";
+import { createCallErrorWarner } from "./throttledLog.js";
 import { checkTlsOptions, serverTlsOptionNames, type ServerTlsOptions } from "./tls/tlsOptions.js";
 import { inBackground } from "../lib/background.js";
 
@@ -24,7 +25,10 @@ export type { Address };
 
 /** Options of the `RpcProvider` constructor. Omitted limits have their default values. */
 export interface RpcProviderOptions extends Partial<RpcOptions> {
-  /** Called when a handler fails unexpectedly, or a client violates the protocol or a limit. */
+  /**
+   * Called when a handler fails unexpectedly, or a client violates the protocol or a limit. Default: a process warning
+   * with the stack, at most every 5 s for each method, and none for a client's violations.
+   */
   readonly onError?: (error: Error, context: ServerErrorContext) => void;
   /** Requires TLS on all connections, unless `allowPlain` is set. Default: plaintext only. */
   readonly tls?: ServerTlsOptions;
@@ -82,7 +86,7 @@ export class RpcProvider {
   constructor(providerOptions: RpcProviderOptions = {}) {
     checkOptionNames("RpcProvider", providerOptions, optionNames);
     checkTlsOptions(providerOptions.tls ?? undefined, serverTlsOptionNames);
-    const { onError = () => {}, tls = null, interceptors = [] } = providerOptions;
+    const { onError = createCallErrorWarner(), tls = null, interceptors = [] } = providerOptions;
     const options = resolveRpcOptions(providerOptions);
     this.shared = {
       options,

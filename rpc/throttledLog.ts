@@ -1,5 +1,8 @@
 import type { Logger } from "../lib/logger.js";
+import { codedError } from "../lib/errors.js";
 import { performance } from "../lib/timers.js";
+import { warnWithCause } from "../lib/warnings.js";
+import { RpcError } from "./status.js";
 import type { ServerErrorContext } from "./server/serverErrors.js";
 
 /** Minimum interval between two log messages. */
@@ -28,7 +31,7 @@ export class ThrottledLog {
  * errors, so that an unauthenticated client cannot fill the disk by sending garbage.
  */
 export function createCallErrorLogger(
-  log: Logger,
+  log: Pick<Logger, "warn">,
   text: string,
 ): (err: Error, context: ServerErrorContext) => void {
   const logs = new Map<string, ThrottledLog>();
@@ -37,4 +40,21 @@ export function createCallErrorLogger(
     logs.set(method, methodLog);
     methodLog.add({ err, peer, method }, text);
   };
+}
+
+/** Creates the default `onError` handler, which emits process warnings. */
+export function createCallErrorWarner(): (error: Error, context: ServerErrorContext) => void {
+  const report = createCallErrorLogger({ warn: emitWarning }, "failed");
+  return (error, context) => {
+    // Any client can cause an error of its own connection.
+    if (context.method === "" && context.peer !== "") return;
+    const isDeliberate = context.method === "classifyCaller" && error instanceof RpcError;
+    if (!isDeliberate) report(error, context);
+  };
+}
+
+function emitWarning({ err, method }: { err?: Error; method?: string }, text: string): void {
+  warnWithCause(
+    codedError("mprpc-raft/rpc", `${method || "an RPC server's operation"} ${text}`, err),
+  );
 }

@@ -4,7 +4,7 @@
  */
 
 import { createHash } from "node:crypto";
-import { checkInteger, checkOptions } from "../clerkError.js";
+import { checkInteger, checkNamespace, checkOptions } from "../clerkError.js";
 import { text, type CallOptions, type KeyValue, type Namespace } from "../index.js";
 import { toLimits } from "./timeout.js";
 
@@ -46,6 +46,7 @@ export class RateLimitStore {
 
   /** The caller is responsible for closing `clerk`. @throws ClerkError INVALID_ARGUMENT for an invalid option. */
   constructor(clerk: Namespace, options: RateLimitStoreOptions = {}) {
+    checkNamespace(clerk);
     checkOptions("RateLimitStore", options, { prefix: true, timeoutMs: true });
     this.prefix = options.prefix ?? "rate-limit/";
     this.#limits = toLimits(options.timeoutMs);

@@ -6,7 +6,13 @@
 import { isDeepStrictEqual } from "node:util";
 import session, { type SessionData } from "express-session";
 import { type CallOptions, type Clerk, type Key, type KeyValue, type Namespace } from "../index.js";
-import { checkOptions, checkInteger, ClerkError, getExplanation } from "../clerkError.js";
+import {
+  checkNamespace,
+  checkOptions,
+  checkInteger,
+  ClerkError,
+  getExplanation,
+} from "../clerkError.js";
 import { scan } from "../scan.js";
 import type { OptionNames } from "../../lib/optionNames.js";
 import { nextTick, performance } from "../../lib/timers.js";
@@ -59,6 +65,7 @@ export class ClerkStore extends session.Store {
    */
   constructor(clerk: Clerk, options: ClerkStoreOptions = {}) {
     super();
+    checkNamespace(clerk);
     checkOptions("ClerkStore", options, optionNames);
     const { prefix = "session/", ttlMs = dayMs } = options;
     checkInteger(ttlMs, 1, "ttlMs");

@@ -4,7 +4,7 @@
  */
 
 import { EventEmitter } from "node:events";
-import { checkOptions } from "../clerkError.js";
+import { checkNamespace, checkOptions } from "../clerkError.js";
 import { type CallOptions, type Clerk, type Key, type Namespace } from "../index.js";
 import type { OptionNames } from "../../lib/optionNames.js";
 import { scan } from "../scan.js";
@@ -46,6 +46,7 @@ export class KeyvClerk extends EventEmitter {
    */
   constructor(clerk: Clerk, options: KeyvClerkOptions = {}) {
     super();
+    checkNamespace(clerk);
     checkOptions("KeyvClerk", options, optionNames);
     const { prefix = "keyv/" } = options;
     this.#limits = toLimits(options.timeoutMs);

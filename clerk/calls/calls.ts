@@ -10,7 +10,7 @@ import { invalidArgument } from "../clerkError.js";
 import { ClusterView, type ViewConfig } from "../clusterView.js";
 import { GetBatcher, isPlainGet } from "./getBatcher.js";
 import type { ClerkOptions } from "../options.js";
-import { unwrap } from "./outcome.js";
+import { describeOutage, unwrap } from "./outcome.js";
 import { PendingKeys } from "./pendingKeys.js";
 import { RetryLoop, type AttemptOptions } from "./retry.js";
 import type { NodeReply } from "../serverNode.js";
@@ -21,6 +21,11 @@ import { systemClock, type Clock } from "../clock.js";
 export type Steps = Init<Txn>;
 
 export interface RunOptions extends CallOptions, AttemptOptions {}
+
+export interface CallsConfig extends ViewConfig {
+  /** Called once for each outage in which a call without a deadline keeps failing, with the error of each node. */
+  readonly onOutage: (text: string) => void;
+}
 
 const closed = new Failure("CLOSED");
 
@@ -62,13 +67,18 @@ export class Calls {
   #deadlineTimer: Timer | undefined;
   #nextDeadline = Infinity;
 
-  constructor(config: ViewConfig, maxBytes: number, clock = systemClock) {
+  constructor(config: CallsConfig, maxBytes: number, clock = systemClock) {
     this.clock = clock;
     this.options = config.options;
     this.environment = config.environment;
     this.maxBytes = maxBytes;
     this.view = new ClusterView(config, () => this.retryNow());
-    this.#loop = new RetryLoop(this.view, config);
+    this.#loop = new RetryLoop(this.view, config, ({ failures }) => {
+      // Opening a session has no deadline, but the writes that wait for it may all have one, and report their own errors.
+      const isEndless = this.#pending.toArray().some(({ deadline }) => deadline === Infinity);
+      if (isEndless) config.onOutage(`the Clerk ${describeOutage(this.view, failures)}`);
+      return isEndless;
+    });
     this.#gets = new GetBatcher(this.#loop);
     this.writes = new WriteQueue(this.#loop, this.view, config);
   }
@@ -223,7 +233,7 @@ export class Calls {
     if (bytes > this.maxBytes)
       return new Failure(
         "TOO_LARGE",
-        `keys and values too large: ${bytes} bytes (limit ${this.maxBytes})`,
+        `keys and values too large: ${bytes} bytes (limit ${this.maxBytes}, set by maxRequestBytes)`,
       );
     if (timeoutMs <= 0) return timedOut;
     return signal?.aborted ? new Failure("CANCELLED", signal.reason) : undefined;

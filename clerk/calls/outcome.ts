@@ -126,10 +126,30 @@ function toCallError(
   const subject = key === undefined ? `the ${name}` : `the ${name} of ${quoteKey(key)}`;
   const ofWrite = mayHaveHappened ? "may have been applied" : "was not applied";
   const ofRead = stop === "TIMEOUT" ? "received no response" : "failed";
+  const causes = listCauses(call.failures, view, stop === "TIMEOUT");
+  if (typeof cause === "string") causes.push(cause);
+  return new ClerkError(
+    stop === "TIMEOUT" ? classifyTimeout(call, view) : stop,
+    [`${subject} ${isWrite ? ofWrite : ofRead}`, ...causes].join("; "),
+    { mayHaveHappened, cause, key: key && Buffer.from(key).toString() },
+  );
+}
+
+/** Gives each node's error, for a wait that has no deadline. */
+export function describeOutage(view: ClusterView, failures?: CallHistory["failures"]): string {
+  return `is still waiting for its cluster: ${listCauses(failures, view, true).join("; ")}`;
+}
+
+/** @param isOutage adds what the Clerk knows about the nodes, apart from these failed attempts. */
+function listCauses(
+  failures: CallHistory["failures"],
+  view: ClusterView,
+  isOutage: boolean,
+): string[] {
   const texts = new Map<string, string>();
-  for (const [address, { reason, text }] of call.failures ?? [])
+  for (const [address, { reason, text }] of failures ?? [])
     texts.set(address, textsByReason.get(reason) ?? text);
-  if (stop === "TIMEOUT")
+  if (isOutage)
     for (const { address, stub } of view.endpoints)
       if (stub.connectionError) texts.set(address, stub.connectionError.message);
   const causes = Array.from(texts, ([address, text]) => {
@@ -137,16 +157,11 @@ function toCallError(
     return `${node}: ${text.replaceAll(address, () => node)}`;
   });
   // A call that timed out in a queue, or while its session was opening, has no failed attempt. Name the silent node instead.
-  if (stop === "TIMEOUT" && causes.length === 0 && view.current.isSilent)
+  if (isOutage && causes.length === 0 && view.current.isSilent)
     causes.push(`${view.current.name}: no response`);
-  if (typeof cause === "string") causes.push(cause);
-  const diagnosis = stop === "TIMEOUT" ? view.diagnose() : undefined;
+  const diagnosis = isOutage ? view.diagnose() : undefined;
   if (diagnosis !== undefined) causes.unshift(diagnosis);
-  return new ClerkError(
-    stop === "TIMEOUT" ? classifyTimeout(call, view) : stop,
-    [`${subject} ${isWrite ? ofWrite : ofRead}`, ...causes].join("; "),
-    { mayHaveHappened, cause, key: key && Buffer.from(key).toString() },
-  );
+  return causes;
 }
 
 function classifyTimeout(call: CallHistory, view: ClusterView): ClerkErrorCode {

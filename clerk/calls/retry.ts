@@ -1,4 +1,5 @@
 import { backoffMs } from "../../lib/backoff.js";
+import { maxSilentOutageMs } from "../../lib/warnings.js";
 import { Outcome } from "../../proto/keyValue.js";
 import { maxTransferMs } from "../../rpc/options.js";
 import { RpcStatus } from "../../rpc/status.js";
@@ -10,6 +11,9 @@ import { notLeader, type AttemptFailure, type NodeReply } from "../serverNode.js
 
 /** The attempt timeout while writes are slow, as a multiple of `attemptTimeoutMs`. The default allows for two syncs of 5 s. */
 const maxAttemptTimeouts = 6;
+
+/** One attempt counts as no more than this toward an outage, because the process may have been blocked or asleep. */
+const maxCountedAttemptMs = 20_000;
 
 export type RetryConfig = Pick<EndpointConfig, "options" | "environment">;
 
@@ -28,8 +32,12 @@ export class RetryLoop {
   readonly #sleepers = new CallQueue();
   /** Whether the last write took more than half of `attemptTimeoutMs`. Retrying does not help with slow disks. */
   #areWritesSlow = false;
+  readonly #reportOutage: (call: Call) => boolean;
+  #isOutageReported = false;
 
-  constructor(view: ClusterView, config: RetryConfig) {
+  /** @param reportOutage is called with a call that keeps failing, until it returns true, once for each outage. */
+  constructor(view: ClusterView, config: RetryConfig, reportOutage: (call: Call) => boolean) {
+    this.#reportOutage = reportOutage;
     this.#view = view;
     this.#config = config;
   }
@@ -40,10 +48,16 @@ export class RetryLoop {
     options: AttemptOptions = {},
   ): Promise<Reply | Failure> {
     const view = this.#view;
-    for (let tried: Endpoint[] = [], rounds = 0; ;) {
+    let failingMs = 0;
+    let isReported = false;
+    for (let tried: Endpoint[] = [], rounds = 0, last: number | undefined; ;) {
       const now = this.#config.environment.now();
       call.checkDeadline(now);
       if (call.stopped) return call.stopped;
+      failingMs += Math.min(now - (last ?? now), maxCountedAttemptMs);
+      last = now;
+      if (failingMs >= maxSilentOutageMs && call.deadline === Infinity && !isReported)
+        isReported = this.#isOutageReported ||= this.#reportOutage(call);
 
       const first = options.at ?? view.current;
       const endpoint = tried.length === 0 ? first : view.findUntried(first, tried);
@@ -61,7 +75,11 @@ export class RetryLoop {
         ? await this.#attempt(call, endpoint, now, options)
         : await this.#negotiate(call, endpoint);
       if (result === "connected") continue;
-      if ("outcome" in result) return result;
+      if ("outcome" in result) {
+        // A call that needs no leader can succeed in the middle of an outage.
+        if (isReported || options.at === undefined) this.#isOutageReported = false;
+        return result;
+      }
 
       const remedy = getRemedy(result);
       if (remedy !== "nextNode" && remedy !== "wait") {

@@ -10,12 +10,12 @@ import {
   checkFunction,
   checkName,
   resultsFromAbort,
-  summarize,
   Task,
   Wakeup,
   type AnyNamespace,
   tryCleanup,
 } from "./task.js";
+import { summarize } from "../../lib/warnings.js";
 
 /** Options of `cron`. */
 export interface CronOptions extends LeaderOptions {

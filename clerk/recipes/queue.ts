@@ -1,6 +1,12 @@
 import { KiB } from "../../lib/bytes.js";
 import { formatValue, getErrorCode, getErrorMessage } from "../../lib/errors.js";
-import { checkInteger, checkOptions, ClerkError, invalidArgument } from "../clerkError.js";
+import {
+  checkInteger,
+  checkNamespace,
+  checkOptions,
+  ClerkError,
+  invalidArgument,
+} from "../clerkError.js";
 import { json, type CallOptions, type KeyRange, type Schema, type ValueCodec } from "../index.js";
 import { scan } from "../scan.js";
 import {
@@ -29,14 +35,7 @@ import {
   type Job,
   type WorkOptions,
 } from "./queueWorker.js";
-import {
-  checkFunction,
-  checkName,
-  checkNamespace,
-  Task,
-  type AnyNamespace,
-  type AnyTransaction,
-} from "./task.js";
+import { checkFunction, checkName, Task, type AnyNamespace, type AnyTransaction } from "./task.js";
 
 /** Options of `Queue.enqueue` and `enqueueIn`. */
 export interface EnqueueOptions {

@@ -18,13 +18,13 @@ import { defaultRunTimeoutMs, startRun, type Run } from "./run.js";
 import {
   callSafely,
   checkFunction,
-  summarize,
   tryCleanup,
   Wakeup,
   type AnyNamespace,
   type LeasedTaskOptions,
   type Task,
 } from "./task.js";
+import { summarize } from "../../lib/warnings.js";
 
 /** Options of `Queue.work`. */
 export interface WorkOptions extends LeasedTaskOptions {

@@ -1,12 +1,12 @@
 /** What the recipes share: a loop that outlasts errors and outages, and ways to wait in it. */
-import { inspect } from "node:util";
 import { anyAborted, listenToAbort, stopListeningToAbort } from "../../lib/abortListeners.js";
 import { keepProcessAlive } from "../../lib/environment.js";
 import { setAsyncDispose } from "../../lib/asyncDispose.js";
 import { backoffMs } from "../../lib/backoff.js";
 import { formatValue, getErrorCode, isError } from "../../lib/errors.js";
 import { clearTimeout, performance, setTimeout, sleep } from "../../lib/timers.js";
-import { checkInteger, checkOptions, invalidArgument } from "../clerkError.js";
+import { getMessage, warnWithCause } from "../../lib/warnings.js";
+import { checkInteger, checkNamespace, checkOptions, invalidArgument } from "../clerkError.js";
 import type { Clock, Namespace, Transaction } from "../index.js";
 
 /** A `Clerk` or a namespace with any codec. Each namespace has its own leaders, schedules and queues. */
@@ -43,10 +43,6 @@ const maxRetryMs = 5_000;
 /** A long wait rereads the clock this often, in case it was set or the machine was suspended. */
 const maxSleepMs = 60_000;
 const maxCleanupMs = 2_000;
-const maxMessageLength = 500;
-const maxFramesLength = 1_500;
-/** Maximum number of errors in a summary, counting the thrown error and its causes. */
-const maxDescribedErrors = 4;
 
 /**
  * Keeps the signals that code is waiting for reachable. A signal from `anyAborted` has no other strong reference, so it
@@ -96,7 +92,7 @@ export class Task {
   ) {
     checkNamespace(namespace);
     checkOptions(title, options, { signal: true, onError: true, ...ownOptions });
-    const { signal, ttlMs, onError = warn } = options;
+    const { signal, ttlMs, onError = warnWithCause } = options;
     if (ttlMs !== undefined) checkInteger(ttlMs, 1_000, "ttlMs");
     this.signal = anyAborted(this.#stopping.signal, namespace.closed, ...(signal ? [signal] : []));
     this.#title = title;
@@ -128,7 +124,9 @@ export class Task {
     callSafely(
       () => this.#onError(error),
       (thrown) =>
-        warn(new Error(`onError threw while handling: ${error.message}`, { cause: thrown })),
+        warnWithCause(
+          new Error(`onError threw while handling: ${error.message}`, { cause: thrown }),
+        ),
     );
   }
 
@@ -193,11 +191,6 @@ export function callSafely(callback: () => unknown, onError: (error: unknown) =>
   new Promise((resolve) => resolve(callback())).catch(onError);
 }
 
-export function checkNamespace(namespace: AnyNamespace): void {
-  if (typeof namespace?.reserved !== "function")
-    throw invalidArgument("the first argument must be a Clerk, such as node.clerk, or a namespace");
-}
-
 export function checkName(name: string): void {
   if (typeof name !== "string" || name === "" || name.includes("/"))
     throw invalidArgument(`a name must be a nonempty string without "/", not ${formatValue(name)}`);
@@ -206,37 +199,4 @@ export function checkName(name: string): void {
 export function checkFunction(callback: unknown): void {
   if (typeof callback !== "function")
     throw invalidArgument(`expected a function, not ${formatValue(callback)}`);
-}
-
-/**
- * Describes a thrown value with its stack and causes, in about 8,000 characters at most. Other properties of an error are
- * left out, because those of HTTP and database clients often contain credentials.
- */
-export function summarize(thrown: unknown): string {
-  const errors = new Set([thrown]);
-  for (const error of errors) {
-    if (!isError(error) || errors.size >= maxDescribedErrors) continue;
-    const { cause, errors: members } = error as AggregateError;
-    for (const each of [cause, members].flat()) if (each !== undefined) errors.add(each);
-  }
-  return [...errors].slice(0, maxDescribedErrors).map(describeError).join("\nCaused by: ");
-}
-
-/** Shortens the message separately, so that a long one does not displace the file and line. */
-function describeError(error: unknown): string {
-  if (!isError(error)) return getMessage(error).slice(0, maxMessageLength);
-  const frames = String(error.stack).match(/\n +at .*/g) ?? [];
-  const heading = `${error.name}: ${getMessage(error)}`;
-  return heading.slice(0, maxMessageLength) + frames.join("").slice(0, maxFramesLength);
-}
-
-/** `String` would yield "[object Object]" for most objects, and throw for one without a prototype. */
-function getMessage(thrown: unknown): string {
-  const message = isError(thrown) ? thrown.message : thrown;
-  return typeof message === "string" ? message : inspect(message);
-}
-
-/** Node.js prints the message and the `detail` of a warning, but neither its stack nor its cause. */
-function warn(error: Error): void {
-  process.emitWarning(Object.assign(error, { detail: summarize(error.cause) }));
 }

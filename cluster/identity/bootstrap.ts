@@ -147,7 +147,7 @@ function findObstacle({ self, mode, listed, reports, waitedMs }: Situation): Pro
   if (!isEnough)
     return {
       reason: "awaitingFounders",
-      message: `waiting for ${formatNodes(missing)} to bootstrap a new cluster (missing: ${missing.flatMap((it) => it.addresses).join(", ")})`,
+      message: `waiting for ${formatNodes(missing)} to bootstrap a new cluster (not reached: ${missing.flatMap((it) => it.addresses).join(", ")})`,
     };
   const certificates = founders.flatMap(({ certificateId }) => certificateId ?? []);
   if (new Set(certificates).size < certificates.length)

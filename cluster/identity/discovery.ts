@@ -164,11 +164,14 @@ export class Discovery {
       this.#onFound(choice);
       return this.stop();
     }
-    const { message } = choice;
-    if (message !== this.#obstacle.text) this.#obstacle = { text: message, since: waitedMs };
+    if (choice.message !== this.#obstacle.text)
+      this.#obstacle = { text: choice.message, since: waitedMs };
+    const message = probes.withErrors(choice.message);
     if (message === this.waitingFor?.message || waitedMs < this.#obstacle.since + patienceMs)
       return;
-    this.waitingFor = choice;
+    // A peer whose error keeps changing must not flood the log.
+    this.#obstacle.since = waitedMs;
+    this.waitingFor = { ...choice, message };
     log[isCppCompatible ? "info" : "warn"]({ node: self.id }, message);
   }
 }

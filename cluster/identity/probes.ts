@@ -24,6 +24,8 @@ export interface PeerTrust extends Pick<
 export class Probes {
   /** The result of each target's last probe; null if it failed. */
   readonly results = new Map<number | string, Sighting | null>();
+  /** Why each target's last probe failed. */
+  readonly #errors = new Map<number | string, string>();
   readonly #channels = new Map<number | string, MprpcChannel>();
   readonly #handshake: NodeHandshake;
   readonly #tls: ClientTlsOptions | undefined;
@@ -49,7 +51,8 @@ export class Probes {
     });
     this.#channels.set(target, channel);
     await new Promise<void>((resolve) => {
-      const finish = (): void => {
+      const finish = (error?: Error): void => {
+        if (error !== undefined) this.#errors.set(target, error.message);
         // The channel may be trying the next address.
         if (channel.state !== "connecting") resolve();
       };
@@ -59,6 +62,12 @@ export class Probes {
     channel.close();
     this.#channels.delete(target);
     this.results.set(target, result);
+  }
+
+  /** Adds the error of each target that has not responded to `message`. */
+  withErrors(message: string): string {
+    const failed = [...this.#errors].filter(([target]) => this.results.get(target) === null);
+    return [message, ...new Set(failed.map(([, error]) => error))].join("; ");
   }
 
   close(): void {

@@ -61,9 +61,9 @@ export class Applicant extends Maintenance {
 
   /**
    * Acts on the decision, and resolves to undefined if the node is still no member after `waitMs`.
-   * @param known the addresses of the members that have responded.
+   * @param known the addresses of the members that have responded to `survey`.
    */
-  async apply({ action, id }: Decision, known: readonly string[], waitMs: number) {
+  async apply({ action, id }: Decision, known: readonly string[], survey: Probes, waitMs: number) {
     const isNewClaim = this.#claim === undefined || this.#claim.id !== id;
     if (this.#member === undefined && isNewClaim) await this.#listen(id);
     if (this.#member === undefined && id === undefined) {
@@ -75,8 +75,8 @@ export class Applicant extends Maintenance {
               message: "waiting for a member of an existing cluster",
             } as const);
       if ("members" in result) return result;
-      this.#problem = result;
-      this.#warnings.add({}, result.message);
+      this.#problem = { ...result, message: survey.withErrors(result.message) };
+      this.#warnings.add({}, this.#problem.message);
     }
     if (this.#member === undefined)
       await new Promise<void>((resolve) => {

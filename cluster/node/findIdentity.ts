@@ -68,7 +68,7 @@ export async function findIdentity(config: IdentityConfig): Promise<Identity> {
         await fs.makeDirectory(dataDir);
         await saveKey(applicant.key, undefined, config);
       }
-      const member = await applicant.apply(decision, [...found.keys()], waitMs);
+      const member = await applicant.apply(decision, [...found.keys()], survey, waitMs);
       if (member === undefined) continue;
       await saveKey(applicant.key, member.id, config);
       return {

@@ -56,5 +56,5 @@ async function listen(
   const address = await resolve();
   if (address === null) return null;
   const { servePages } = await import("../admin/http/adminServer.js");
-  return servePages({ "*": page }, address, { maxConnections });
+  return servePages({ "*": page }, address, { maxConnections, onError() {} });
 }

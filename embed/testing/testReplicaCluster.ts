@@ -127,7 +127,7 @@ export class TestReplicaCluster<Machine extends StateMachine> extends LocalClust
 
 function connectInThread(application: CustomApplication): MprpcChannel {
   const { port1, port2 } = new MessageChannel();
-  const provider = new RpcProvider(threadRpcOptions);
+  const provider = new RpcProvider({ ...threadRpcOptions, onError() {} });
   provider.notifyService(application);
   provider.accept(createPortSocket(port2));
   return openSingleChannel(() => createPortSocket(port1));

@@ -20,6 +20,7 @@ import type { ServerAddress } from "../../rpc/index.js";
 import { rpcDefaults } from "../../rpc/options.js";
 import { RpcProvider } from "../../rpc/rpcProvider.js";
 import { ReflectionService } from "../../rpc/services/index.js";
+import { createCallErrorLogger } from "../../rpc/throttledLog.js";
 import { embeddedDefaults, type NetworkOptions, type WorkerOptions } from "../options.js";
 import { checkSameStore, forbidTakeover, ownDirectory } from "../ownerFile.js";
 import type { EmbeddedApplication } from "./embeddedApplication.js";
@@ -180,6 +181,7 @@ export class DirectoryServer {
       ...this.#settings.rpc,
       ...localRpcOptions,
       maxConnections: rpcDefaults.maxConnections,
+      onError: createCallErrorLogger(this.#reporter.log, "local call failed"),
       classifyCaller({ origin }) {
         origin.principal ??= localUser;
         return null;

@@ -1,7 +1,7 @@
 /** The entry point of the worker thread. The build compiles it into strings: see spawnWorker.ts. */
 import { PassThrough } from "node:stream";
 import { parentPort, workerData, type MessagePort } from "node:worker_threads";
-import type { Logger } from "../../lib/logger.js";
+import type { Logger, LogLevel } from "../../lib/logger.js";
 import { getShortage } from "../../lib/shortage.js";
 import { setInterval, setTimeout } from "../../lib/timers.js";
 import { mprpc, WorkerThread } from "../../proto/index.js";
@@ -33,7 +33,7 @@ class ThreadService extends WorkerThread {
     super();
     this.#data = data;
     this.#embedded = embedded;
-    const at = (level: keyof Logger) => this.#writeLog.bind(this, level);
+    const at = (level: LogLevel) => this.#writeLog.bind(this, level);
     const log = { debug: at("debug"), info: at("info"), warn: at("warn"), error: at("error") };
     this.#log = data.hasLogger ? log : selectWarnings(log);
   }
@@ -77,7 +77,7 @@ class ThreadService extends WorkerThread {
     this.#events.end();
   }
 
-  #writeLog(level: keyof Logger, { err, ...fields }: { err?: unknown }, message: string): void {
+  #writeLog(level: LogLevel, { err, ...fields }: { err?: unknown }, message: string): void {
     if (this.#events.writableLength >= maxQueuedLines) return void this.#droppedLines++;
     if (this.#droppedLines > 0) {
       const text = `dropped ${this.#droppedLines} log lines while the application was busy`;
@@ -109,7 +109,8 @@ async function loadApplication(
 }
 
 async function serve(data: WorkerData): Promise<void> {
-  const provider = new RpcProvider(threadRpcOptions);
+  // The only client is the application's thread, which handles the failures of its calls.
+  const provider = new RpcProvider({ ...threadRpcOptions, onError() {} });
   provider.notifyService(new ThreadService(data, await loadApplication(data, provider)));
   provider.accept(createPortSocket(data.port));
 }

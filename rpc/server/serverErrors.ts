@@ -84,5 +84,6 @@ export function unsendable(cause: unknown): RpcError {
 export function isFault(controller: MprpcController): boolean {
   const { cause } = controller;
   if (cause === undefined || cause instanceof RpcError) return false;
-  return !(controller.isCanceled() && isError(cause) && cause.name === "AbortError");
+  if (!controller.isCanceled() || !isError(cause)) return true;
+  return cause.name !== "AbortError" && cause.cause !== controller.abortSignal.reason;
 }

@@ -159,7 +159,7 @@ describe("deadlines and cancellation", () => {
     await get(running.stub, "first");
     const { held } = hold(running);
     await expect(get(running.stub, "late", { timeoutMs: 20 })).rejects.toThrow(
-      /before the deadline/,
+      /no reply from .*timed out/,
     );
     const next = get(running.stub, "next");
     await until(() => held.has("next"), "the next call is running");

@@ -31,6 +31,7 @@ import { withPayload } from "./grpc/interop/service.js";
 import { openConnectNodeChannel, openGrpcJsChannel, toChannel } from "./grpc/peers.js";
 import { bytes, closeLater, deferred, openChannel, serve, throwSecret, until } from "./support.js";
 import { frame } from "./wireFrames.js";
+import { captureWarnings } from "../support/warnings.js";
 
 type Handler = (controller: MprpcController) => unknown;
 
@@ -386,6 +387,21 @@ describe.each(
       await expect(call()).rejects.toMatchObject(failure("INTERNAL", "the handler failed"));
       expect(errors[0]).toMatchObject({ message: "a secret of this server" });
       await expectUnharmed();
+    });
+
+    test("without onError, only an exception becomes a warning, which is throttled", async () => {
+      const { call, service } = await start({ onError: undefined as never });
+      const warnings = captureWarnings();
+      service.handler = () => Promise.reject(new RpcError(RpcStatus.NOT_FOUND, "no"));
+      await expect(call()).rejects.toMatchObject(failure("NOT_FOUND"));
+      expect(warnings).toEqual([]);
+      service.handler = throwSecret;
+      for (const error of await Promise.all([1, 2, 3].map(() => rejectionOf(call()))))
+        expect(error).toMatchObject(failure("INTERNAL", "the handler failed"));
+      expect(warnings[0]).toMatch(
+        new RegExp(`${method.name} failed.*a secret.*at .*throwSecret`, "s"),
+      );
+      expect(warnings.length).toBeLessThan(3);
     });
 
     test("a failure of classifyCaller fails the call, and is reported to onError", async () => {

@@ -13,7 +13,7 @@ import type {
   InstallSnapshotReply,
 } from "../../raft/core/types.js";
 import type { RaftPeer } from "../../raft/raftPeer.js";
-import { silentLogger } from "../../lib/logger.js";
+import { silentLogger, type Logger } from "../../lib/logger.js";
 import { NodeGroup } from "../../embed/testing/nodeGroup.js";
 import { eventually, waitTimeoutMs } from "./eventually.js";
 import { closeAfterTest } from "./fixtures.js";
@@ -62,6 +62,8 @@ export class RaftDrivers extends NodeGroup<RaftNode> {
   readonly chunks: Chunk[] = [];
   /** The warnings that nodes have logged. */
   readonly warnings: string[] = [];
+  /** Overrides members of the logger of the nodes that start later. */
+  log: Partial<Logger> = {};
   /** Number of founding members. The other nodes may join later. */
   readonly #founders: number;
   readonly #options: Partial<RaftOptions>;
@@ -105,7 +107,7 @@ export class RaftDrivers extends NodeGroup<RaftNode> {
         knownVersion: this.knownVersions[id]!,
         connect: (member) => this.#link(id, member.id),
         ...(id >= this.#founders && { members: firstMembers([]) }),
-        log: { ...silentLogger, warn: (_fields, text) => this.warnings.push(text) },
+        log: { ...silentLogger, warn: (_fields, text) => this.warnings.push(text), ...this.log },
       }),
       applyChan: new ApplyChan({ maxApplyEntries: 64, maxApplyBytes: 1 << 20 }),
       persister,

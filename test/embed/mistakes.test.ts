@@ -1,0 +1,24 @@
+import { expect, test } from "vitest";
+import { RateLimitStore } from "../../clerk/adapters/expressRateLimit.js";
+import { ClerkStore } from "../../clerk/adapters/expressSession.js";
+import { KeyvClerk } from "../../clerk/adapters/keyv.js";
+import { Metadata, MprpcController } from "../../rpc/index.js";
+import { tempDir } from "../support/tempDir.js";
+import { start } from "./instances.js";
+
+test("an argument that would be ignored is rejected, with advice", async () => {
+  const node = await start({ dataDir: tempDir() });
+  const { clerk } = node;
+  const options = [{ ttlMs: 5 }] as unknown as [];
+  expect(() => node.ready(...options)).toThrow("Promise.race");
+  expect(() => clerk.namespace("a/", ...options)).toThrow("to each call");
+  await expect(clerk.put("a", "", new Date() as never)).rejects.toThrow(/ttlMs.*not Date/);
+  expect(() => new MprpcController(new Metadata() as never)).toThrow(/metadata.*not Metadata/);
+  await expect(clerk.put("a", Buffer.alloc(5e6))).rejects.toThrow("maxRequestBytes");
+});
+
+test.each([RateLimitStore, ClerkStore, KeyvClerk])("$name requires a Clerk", (Adapter) => {
+  const options = { prefix: "a/" };
+  expect(() => new Adapter(undefined as never, options)).toThrow("must be a Clerk");
+  expect(() => new Adapter(Promise.resolve() as never, options)).toThrow("await the promise");
+});
