@@ -376,7 +376,9 @@ export class Clerk extends Namespace {
   }
 
   async #close(): Promise<void> {
-    this.#calls.closeRequested.abort(new ClerkError("CLOSED", "the Clerk was closed"));
+    this.#calls.closeRequested.abort(
+      new ClerkError("CLOSED", "the Clerk was closed", this.#calls.closed),
+    );
     const { environment, unsettled, closing } = this.#calls;
     if (unsettled.length > 0) await settleWithin(environment, maxFlushMs, unsettled, closing);
     if (!this.#leases.isIdle) await this.#leases.close();

@@ -74,7 +74,7 @@ export abstract class ClusterLink {
     this.log = guardLogger(log ?? warningLogger);
   }
 
-  /** Aborted when the last subscriber leaves, or the node fails. */
+  /** Aborted when the last subscriber leaves, or with the error if the node fails. */
   get stopping(): AbortSignal {
     return this.#stopping.signal;
   }
@@ -103,7 +103,7 @@ export abstract class ClusterLink {
     for (const it of this.#subscribers) if (it.deref() === subscriber) this.#subscribers.delete(it);
     this.#retained.delete(subscriber);
     if (this.#newest === subscriber) this.#newest = undefined;
-    if (--this.#openCount > 0) return;
+    if (--this.#openCount > 0 && this.#failure === undefined) return;
     this.flushDeadline = flushDeadline;
     this.#stopping.abort();
     await this.#stopped;
@@ -113,7 +113,7 @@ export abstract class ClusterLink {
   /** Stops the node, and then tells the subscribers. */
   fail(error: Error): void {
     this.#failure ??= error;
-    this.#stopping.abort();
+    this.#stopping.abort(error);
   }
 
   /** Concurrent calls share one loop. */

@@ -69,6 +69,7 @@ export class DirectoryLink extends ClusterLink {
     super(config.log);
     this.#config = config;
     this.route = new LocalRoute(config.options.dataDir);
+    this.route.isStarting = true;
     this.clerk = new LocalClerk(this.route);
     if (config.options.network === null) this.leaseHolder = new LeaseHolder(config.options.dataDir);
     this.stopping.addEventListener("abort", () => this.leaseHolder?.close());
@@ -286,6 +287,7 @@ export class DirectoryLink extends ClusterLink {
       previous.split_brain !== "" &&
       previous.split_brain_count === split_brain_count;
     this.#state = state;
+    this.route.isStarting = false;
     this.id = state.id;
     this.route.followMembership(state);
     if (!state.awaits_peer) this.#turn.onOwnerReached();

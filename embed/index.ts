@@ -19,6 +19,7 @@ export type { NodeEvents } from "./publicHandle.js";
 export type { NodeRole } from "./clusterLink.js";
 export type { EmbedOptions } from "./options.js";
 export {
+  createNode,
   startNode,
   type EmbeddedNode,
   type StartNodeOptions,

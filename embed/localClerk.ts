@@ -40,6 +40,8 @@ export const localAddress = { host: "localhost", port: 1 };
 export class LocalRoute {
   /** Set while this process is the owner. */
   thread: { connect(): Socket; stop(): void } | undefined;
+  /** While this is true, no call is sent, because the directory may turn out to belong to another node. */
+  isStarting = false;
   /** What is delaying the node or this process's takeover, if anything: see `findShortage`. */
   shortage = "";
   /** The `NodeState.store_id` of the owners so far. */
@@ -191,7 +193,10 @@ export function openLocalChannel(
     ...options,
     ...localAddress,
     credentials,
-    createSocket: route.connect,
+    createSocket() {
+      if (route.isStarting) throw new Error("the node is starting");
+      return route.connect();
+    },
   });
 }
 

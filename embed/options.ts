@@ -65,7 +65,7 @@ export interface EmbedOptions<Settings = Record<string, string | number | boolea
    * member or a client that can't reach its peers warns after 30 s, with the error of each peer.
    */
   readonly log?: Logger | undefined;
-  /** Aborting it closes the node. If the node is still starting, the promise rejects with the signal's reason. */
+  /** Aborting it closes the node. If the node is still starting, the promise of its start rejects with the signal's reason. */
   readonly signal?: AbortSignal | undefined;
 }
 

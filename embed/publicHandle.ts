@@ -64,6 +64,8 @@ export class PublicHandle extends EventEmitter<NodeEvents> {
   readonly #rejections = new Set<(error: Error) => void>();
   #opened: Promise<void> | undefined;
   #isOpen = false;
+  /** Whether the application has received this object before its start, and so learns of a failure only by an event. */
+  #opensInBackground = false;
   #closing: Promise<void> | undefined;
   #failure: Error | undefined;
   #ready: Promise<void> | undefined;
@@ -101,6 +103,13 @@ export class PublicHandle extends EventEmitter<NodeEvents> {
     }
     this.#onChange();
     this.#isOpen = true;
+    return this;
+  }
+
+  /** @internal */
+  openInBackground(signal: AbortSignal | undefined): this {
+    this.#opensInBackground = true;
+    this.open(signal).catch(() => {});
     return this;
   }
 
@@ -250,7 +259,8 @@ export class PublicHandle extends EventEmitter<NodeEvents> {
     const { role, leader, hasQuorum } = this.#link;
     if (leader === undefined) this.#ready = undefined;
     else if (leader !== this.#leader) this.wakeClients();
-    if (role !== this.#role) this.#emitLater("role", (this.#role = role));
+    if (role !== this.#role && this.#isOpen) this.#emitLater("role", role);
+    this.#role = role;
     if (leader !== this.#leader) this.#emitLater("leader", (this.#leader = leader));
     if (hasQuorum === this.hasQuorum) return;
     if (this.#quorum !== "none yet") this.#emitLater(hasQuorum ? "quorumRestored" : "quorumLost");
@@ -259,6 +269,7 @@ export class PublicHandle extends EventEmitter<NodeEvents> {
 
   /** Listeners run on their own stack, so that an exception in one can't affect the node. */
   #emitLater<Name extends keyof NodeEvents>(name: Name, ...args: NodeEvents[Name]): void {
-    if (this.#isOpen) nextTick(() => (this as EventEmitter).emit(name, ...args));
+    if (this.#isOpen || this.#opensInBackground)
+      nextTick(() => (this as EventEmitter).emit(name, ...args));
   }
 }

@@ -78,7 +78,30 @@ const clerkOptionNames = {
  * @throws RpcError UNAVAILABLE if the port can't be opened.
  */
 export async function startNode(options: StartNodeOptions): Promise<EmbeddedNode> {
-  checkOptions("startNode", options, { ...embedOptionNames, clerk: true });
+  return buildNode("startNode", options).open(options.signal);
+}
+
+/**
+ * Like `startNode`, but returns the node at once and starts it in the background, as `net.createConnection` does. It is
+ * for modules that need a Clerk while they load, and can't use `await`.
+ *
+ * ```js
+ * const { clerk } = createNode({ dataDir: "data" });
+ * ```
+ *
+ * Early calls wait within their timeouts, and keep their order. `role` and `id` are provisional until `ready()` has
+ * resolved. A lock that is requested before `dataDir` exists outlives a crash by its TTL.
+ *
+ * If the start fails, the node emits `error`, which ends the process unless it has a listener. Pending and later calls
+ * reject with CLOSED and that `cause`. If `close()` has been called by then, it rejects instead of the event.
+ * @throws ConfigError for an unknown or malformed option. Settings and credentials are checked in the background.
+ */
+export function createNode(options: StartNodeOptions): EmbeddedNode {
+  return buildNode("createNode", options).openInBackground(options.signal);
+}
+
+function buildNode(caller: string, options: StartNodeOptions): EmbeddedNode {
+  checkOptions(caller, options, { ...embedOptionNames, clerk: true });
   checkOptions("clerk", options.clerk ?? {}, clerkOptionNames);
   const resolved = resolveOptions(options);
   const { dataDir, network, secret, certs } = resolved;
@@ -92,14 +115,14 @@ export async function startNode(options: StartNodeOptions): Promise<EmbeddedNode
     const { peers } = network!;
     const remote = { ...settings, tls: certs, ...(secret !== undefined && { secret }) };
     const client = share([peers, remote], () => new NetworkLink(network!, remote, log));
-    return new EmbeddedNode(client, createQuietClerk(peers, remote)).open(signal);
+    return new EmbeddedNode(client, createQuietClerk(peers, remote));
   }
   const member = share(
     [dataDir, network?.address],
     () => new DirectoryLink({ options: resolved, log }),
   );
   const local = { ...settings, chooseLeaseId: member.leaseHolder?.chooseLeaseId };
-  return new EmbeddedNode(member, new LocalClerk(member.route, local, member.secret)).open(signal);
+  return new EmbeddedNode(member, new LocalClerk(member.route, local, member.secret));
 }
 
 /** Returns the running link with this identity, so that repeated calls in one process open nothing new. */
@@ -125,7 +148,7 @@ export class EmbeddedNode extends PublicHandle {
   /**
    * A client that talks to this instance's node, which forwards to the leader. In a cluster with a `secret`, it calls the
    * leader directly while that node can't serve, for example during a takeover. It is closed with this object, which
-   * finishes its writes and releases its locks. If the node fails, its calls reject with CLOSED.
+   * finishes its writes and releases its locks. If the node fails, its calls reject with CLOSED and that `cause`.
    *
    * Leases and locks are renewed from the application's thread, so they expire if it blocks for about their TTL.
    */
@@ -139,12 +162,11 @@ export class EmbeddedNode extends PublicHandle {
   }
 
   protected override closeClients(nodeStopping: AbortSignal): Promise<void> {
-    const closing = this.clerk.close();
     // A node that stops before its Clerk is closed has failed, so waiting for the writes would be in vain.
-    const listener = { onAbort: () => getInternals(this.clerk).calls.close() };
+    const listener = { onAbort: () => getInternals(this.clerk).calls.close(nodeStopping.reason) };
     if (nodeStopping.aborted) listener.onAbort();
     listenToAbort(nodeStopping, listener);
-    return closing.finally(() => stopListeningToAbort(nodeStopping, listener));
+    return this.clerk.close().finally(() => stopListeningToAbort(nodeStopping, listener));
   }
 
   protected override wakeClients(): void {

@@ -27,8 +27,6 @@ export interface CallsConfig extends ViewConfig {
   readonly onOutage: (text: string) => void;
 }
 
-const closed = new Failure("CLOSED");
-
 /** Scans for expired deadlines are at least (pending calls / `callsPerMs`) ms apart, which bounds their cost. */
 const callsPerMs = 5_000;
 
@@ -62,7 +60,8 @@ export class Calls {
   readonly #loop: RetryLoop;
   readonly #gets: GetBatcher;
   #inFlight = 0;
-  #isClosed = false;
+  /** Set by `close`. It carries the `cause` of every CLOSED error. */
+  closed: Failure | undefined;
   /** Also keeps the process alive while calls are pending, even if they have no deadline. */
   #deadlineTimer: Timer | undefined;
   #nextDeadline = Infinity;
@@ -184,12 +183,12 @@ export class Calls {
     this.#deadlineTimer = undefined;
   }
 
-  /** Fails all pending and later calls. */
-  close(): void {
-    if (this.#isClosed) return;
-    this.#isClosed = true;
+  /** Fails all pending and later calls. @param cause the failure of the Clerk's node, if any. */
+  close(cause?: unknown): void {
+    if (this.closed) return;
+    this.closed = new Failure("CLOSED", cause);
     this.#closing.abort();
-    for (const call of this.#pending.toArray()) call.stop(closed);
+    for (const call of this.#pending.toArray()) call.stop(this.closed);
     this.#deadlineTimer?.();
     this.view.close();
   }
@@ -229,7 +228,7 @@ export class Calls {
     timeoutMs: number,
     signal: AbortSignal | undefined,
   ): Failure | undefined {
-    if (this.#isClosed) return closed;
+    if (this.closed) return this.closed;
     if (bytes > this.maxBytes)
       return new Failure(
         "TOO_LARGE",

@@ -2,6 +2,7 @@ import { Outcome, type WriteRejection } from "../../proto/keyValue.js";
 import { RpcStatus, type RpcError } from "../../rpc/status.js";
 import { ClerkError, type ClerkErrorCode } from "../clerkError.js";
 import type { AttemptFailure, NodeReply } from "../serverNode.js";
+import { getErrorMessage } from "../../lib/errors.js";
 import { quoteKey } from "../../lib/escape.js";
 import { Failure, type Call } from "./call.js";
 import type { ClusterView } from "../clusterView.js";
@@ -127,7 +128,8 @@ function toCallError(
   const ofWrite = mayHaveHappened ? "may have been applied" : "was not applied";
   const ofRead = stop === "TIMEOUT" ? "received no response" : "failed";
   const causes = listCauses(call.failures, view, stop === "TIMEOUT");
-  if (typeof cause === "string") causes.push(cause);
+  if (typeof cause === "string" || (stop === "CLOSED" && cause))
+    causes.push(getErrorMessage(cause));
   return new ClerkError(
     stop === "TIMEOUT" ? classifyTimeout(call, view) : stop,
     [`${subject} ${isWrite ? ofWrite : ofRead}`, ...causes].join("; "),

@@ -170,7 +170,7 @@ export class LeaseManager implements LeaseKeeper {
   /** Revokes all leases, so that other clients need not wait for them to expire. */
   async close(): Promise<void> {
     this.#closed = true;
-    const reason = new ClerkError("CLOSED", "lease revoked");
+    const reason = new ClerkError("CLOSED", "lease revoked", this.#calls.closed);
     for (const lease of this.#kept) void lease.revoke(reason);
     await settleWithin(this.#calls.environment, maxCloseMs, this.#revocations);
   }
@@ -179,7 +179,7 @@ export class LeaseManager implements LeaseKeeper {
 
   #create({ ttlMs = clerkLimits.leaseTtlMs, signal }: LeaseOptions): ManagedLease {
     checkInteger(ttlMs, clerkLimits.minLeaseTtlMs, "ttlMs");
-    if (this.#closed) throw new ClerkError("CLOSED", "failed to grant lease");
+    if (this.#closed) throw new ClerkError("CLOSED", "failed to grant lease", this.#calls.closed);
     if (signal?.aborted === true)
       throw new ClerkError("CANCELLED", "acquisition aborted", { cause: signal.reason });
     // A positive int64 without leading zeros, so that etcd's tools print the same 16 hex digits as ours.

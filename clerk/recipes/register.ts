@@ -46,6 +46,7 @@ export async function register<In, Out>(
   } catch (error) {
     void first?.revoke();
     first = undefined;
+    namespace.closed.throwIfAborted();
     if (getErrorCode(error) !== "STORE_FULL") throw error;
     task.report(error);
   }

@@ -174,7 +174,8 @@ export class Changes implements AbortListener {
 
   #checkAborted(): void {
     const explanation = "watch stopped";
-    if (this.#calls.closing.aborted) throw new ClerkError("CLOSED", explanation);
+    if (this.#calls.closing.aborted)
+      throw new ClerkError("CLOSED", explanation, this.#calls.closed);
     if (this.#stopped || this.#signal?.aborted === true)
       throw new ClerkError("CANCELLED", explanation, { cause: this.#signal?.reason });
   }

@@ -170,4 +170,13 @@ export const attachMutants: readonly Mutant[] = [
     from: ">= turnExpiryMs",
     to: ">= Infinity",
   },
+  {
+    name: "call before the start is accepted",
+    breaks:
+      "a process that is rejected for using another node's directory still writes to that store",
+    layer: "attach",
+    file: "embed/directoryLink.ts",
+    from: "this.route.isStarting = true;",
+    to: "",
+  },
 ];

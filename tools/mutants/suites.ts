@@ -70,7 +70,11 @@ const suites: Readonly<Record<Layer, Readonly<Record<SuiteName, readonly string[
   },
   attach: {
     seeds: [],
-    scenarios: ["test/embed/attach.slow.test.ts", "test/embed/root.slow.test.ts"],
+    scenarios: [
+      "test/embed/attach.slow.test.ts",
+      "test/embed/createNode.slow.test.ts",
+      "test/embed/root.slow.test.ts",
+    ],
     rules: ["test/embed/turn.test.ts"],
   },
   fallback: {
