@@ -36,6 +36,14 @@ type Callback = (error?: unknown) => void;
 /** @inline */
 type Sessions = Record<string, SessionData>;
 
+/** When a stored session ends. */
+interface Expiry {
+  readonly id: string;
+  readonly cookie: ReturnType<typeof splitCookie>;
+  /** The end of the key's TTL, in `performance.now` time. */
+  readonly endsAt: number;
+}
+
 const optionNames: OptionNames<ClerkStoreOptions> = { prefix: true, timeoutMs: true, ttlMs: true };
 const dayMs = 24 * 60 * 60 * 1000;
 /** `touch` skips an extension that is below both this share of the TTL and this time. */
@@ -58,6 +66,8 @@ export class ClerkStore extends session.Store {
   readonly #limits: CallOptions;
   readonly #sessions: Namespace<SessionData, SessionData>;
   readonly #ttlMs: number;
+  /** What each request has loaded, by its session object, so that `touch` can skip a renewal without another read. */
+  readonly #loaded = new WeakMap<SessionData, Expiry | undefined>();
 
   /**
    * Stores sessions through `clerk`. The caller is responsible for closing it.
@@ -76,9 +86,16 @@ export class ClerkStore extends session.Store {
 
   /** Loads a session. `done` is called without a session if it does not exist or has expired. */
   override get(id: string, done: (error: unknown, found?: SessionData | null) => void): void {
-    toCallback(this.#sessions.get(id, this.#limits), (error, found) =>
-      done(error, found && this.#getTtlMs(found) > 0 ? found : null),
-    );
+    toCallback(this.#load(id), done);
+  }
+
+  /** Called by the middleware, which copies the result of `get` into the request's session. */
+  override createSession(
+    ...[request, data]: Parameters<session.Store["createSession"]>
+  ): session.Session & SessionData {
+    const created = super.createSession(request, data);
+    this.#loaded.set(created, this.#loaded.get(data));
+    return created;
   }
 
   /** Saves a session as JSON. It expires with its cookie, or else after `ttlMs`. */
@@ -129,10 +146,21 @@ export class ClerkStore extends session.Store {
     toCallback(this.#readAll(), done);
   }
 
-  async #renew(id: string, { cookie }: SessionData, ttlMs: number): Promise<void> {
-    const deadline = performance.now() + this.#limits.timeoutMs!;
+  async #load(id: string): Promise<SessionData | null> {
+    const readAt = performance.now();
     const entry = await this.#sessions.getEntry(id, this.#limits);
-    if (entry === undefined || isMinorExtension(entry, cookie, ttlMs)) return;
+    if (!entry?.value || !(this.#getTtlMs(entry.value) > 0)) return null;
+    if (entry.value.cookie) this.#loaded.set(entry.value, getExpiry(entry, readAt));
+    return entry.value;
+  }
+
+  async #renew(id: string, data: SessionData, ttlMs: number): Promise<void> {
+    const [{ cookie }, loaded] = [data, this.#loaded.get(data)];
+    if (loaded?.id === id && isMinorExtension(loaded, cookie, ttlMs)) return;
+    const readAt = performance.now();
+    const deadline = readAt + this.#limits.timeoutMs!;
+    const entry = await this.#sessions.getEntry(id, this.#limits);
+    if (entry === undefined || isMinorExtension(getExpiry(entry, readAt), cookie, ttlMs)) return;
     // A conflict needs no retry: the outcome is the same as if the concurrent write had overwritten this one.
     await this.#sessions
       .transaction()
@@ -158,17 +186,25 @@ export class ClerkStore extends session.Store {
   }
 }
 
+function getExpiry(
+  { key, value, ttlMs = Infinity }: KeyValue<SessionData>,
+  readAt: number,
+): Expiry {
+  return { id: key, cookie: splitCookie(value?.cookie), endsAt: readAt + ttlMs };
+}
+
 function isMinorExtension(
-  entry: KeyValue<SessionData>,
+  { cookie: stored, endsAt }: Expiry,
   cookie: SessionData["cookie"],
   ttlMs: number,
 ): boolean {
-  const [stored, next] = [splitCookie(entry.value?.cookie), splitCookie(cookie)];
-  if (entry.ttlMs === undefined || !isDeepStrictEqual(stored.attributes, next.attributes))
-    return false;
+  const next = splitCookie(cookie);
+  if (endsAt === Infinity || !isDeepStrictEqual(stored.attributes, next.attributes)) return false;
   if (Math.abs(next.maxAgeMs - stored.maxAgeMs) > maxDriftMs) return false;
   const hasExpiry = stored.expiresMs > 0 || next.expiresMs > 0;
-  const extensionMs = hasExpiry ? next.expiresMs - stored.expiresMs : ttlMs - entry.ttlMs;
+  const extensionMs = hasExpiry
+    ? next.expiresMs - stored.expiresMs
+    : performance.now() + ttlMs - endsAt;
   return extensionMs >= 0 && extensionMs < Math.min(maxSkippedShare * ttlMs, maxSkippedMs);
 }
 

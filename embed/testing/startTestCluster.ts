@@ -1,8 +1,12 @@
 import type { StateMachine } from "../machine/stateMachine.js";
 import { checkOptionNames, type OptionNames } from "../../lib/optionNames.js";
+import { getReason } from "../../rpc/status.js";
 import type { TestClusterOptions } from "./localCluster.js";
 import { TestCluster } from "./testCluster.js";
 import { TestReplicaCluster, type TestReplicaClusterOptions } from "./testReplicaCluster.js";
+
+/** A parallel test may take a free port before its node has bound it. */
+const maxAttempts = 3;
 
 const optionNames: OptionNames<TestReplicaClusterOptions<StateMachine>> = {
   nodes: true,
@@ -40,7 +44,13 @@ export async function startTestCluster(
   options: TestClusterOptions | TestReplicaClusterOptions<StateMachine> = {},
 ): Promise<TestCluster | TestReplicaCluster<StateMachine>> {
   checkOptionNames("startTestCluster", options, optionNames);
-  return "stateMachine" in options || "codec" in options
-    ? TestReplicaCluster.create(options as TestReplicaClusterOptions<StateMachine>)
-    : TestCluster.create(options);
+  for (let attempt = 1; ; attempt++) {
+    try {
+      return await ("stateMachine" in options || "codec" in options
+        ? TestReplicaCluster.create(options as TestReplicaClusterOptions<StateMachine>)
+        : TestCluster.create(options));
+    } catch (error) {
+      if (attempt === maxAttempts || getReason(error) !== "EADDRINUSE") throw error;
+    }
+  }
 }

@@ -12,7 +12,10 @@ import { chooseCompatibility } from "../../kvserver/cpp/compatibility.js";
 /** The default quota leaves most of the memory to the application. */
 const memoryShare = 1 / 4;
 const maxDefaultDataBytes = 1024 * MiB;
-const defaultHistoryBytes = 32 * MiB;
+/** The history stays even if the application runs short of memory, so a small machine keeps less of it. */
+const historyShare = 1 / 64;
+const minDefaultHistoryBytes = 8 * MiB;
+const maxDefaultHistoryBytes = 32 * MiB;
 
 /** Local connections act as `root`. That grants nothing new, because the application can read the data directory. */
 const localUser = new UserPrincipal("root");
@@ -26,8 +29,10 @@ export const embeddedStore: EmbeddedApplication<KvServer, Settings> = {
   readSettings(config) {
     const settings = readSettings(config);
     chooseCompatibility(settings.replica).assertSupported("embedding");
-    const share = Math.floor(platform.memoryBytes() * memoryShare);
-    const maxDataBytes = Math.min(share, maxDefaultDataBytes);
+    const memoryBytes = platform.memoryBytes();
+    const maxDataBytes = Math.min(Math.floor(memoryBytes * memoryShare), maxDefaultDataBytes);
+    const historyBytes = Math.max(Math.floor(memoryBytes * historyShare), minDefaultHistoryBytes);
+    const defaultHistoryBytes = Math.min(historyBytes, maxDefaultHistoryBytes);
     return { ...settings, replica: { maxDataBytes, defaultHistoryBytes, ...settings.replica } };
   },
 };

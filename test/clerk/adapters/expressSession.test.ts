@@ -208,3 +208,23 @@ test("all survives a compaction between its pages", async () => {
   expect(Object.keys((await promisify(store.all.bind(store))())!)).toHaveLength(30);
   expect(reads.mock.settledResults[1]).toMatchObject({ value: { code: "COMPACTED" } });
 });
+
+test.each([{}, { maxAge: hourMs }])(
+  "a request reads its session once, unless it renews it: %j",
+  async (cookie) => {
+    const clerk = cluster.clerk();
+    const store = new ClerkStore(clerk, { prefix: "once/", timeoutMs: Infinity });
+    const touch = promisify(store.touch.bind(store));
+    await promisify(store.set.bind(store))("a", dataOf("Ada", cookie));
+    const reads = vi.spyOn(getInternals(clerk).calls, "read");
+    const loaded = (await promisify(store.load.bind(store))("a"))!;
+    await touch("a", loaded);
+    expect(reads).toHaveBeenCalledTimes(1);
+
+    await clerk.delete("once/a");
+    loaded.cookie.maxAge = 2 * hourMs;
+    await touch("a", loaded);
+    expect(reads).toHaveBeenCalledTimes(2);
+    expect(await clerk.has("once/a")).toBe(false);
+  },
+);
