@@ -75,7 +75,7 @@ const putIfAbsentOptionNames: OptionNames<PutIfAbsentOptions> = {
   ...callOptionNames,
 };
 
-const updateOptionNames: OptionNames<UpdateOptions> = { ttlMs: true, ...callOptionNames };
+const updateOptionNames: OptionNames<UpdateOptions> = { initialTtlMs: true, ...callOptionNames };
 
 /** Return this from the function of `Namespace.update` to delete the key. */
 export const deleteKey: unique symbol = Symbol.for("mprpc-raft.deleteKey");
@@ -242,14 +242,14 @@ export class Namespace<In = string | Uint8Array, Out = string> {
    * stored in decimal, so the `text` and `json` codecs can read it.
    *
    * ```ts
-   * const isAllowed = (await clerk.add(`requests/${user}`, 1, { ttlMs: 60_000 })) <= 100;
+   * const isAllowed = (await clerk.add(`requests/${user}`, 1, { initialTtlMs: 60_000 })) <= 100;
    * ```
    * @param amount a safe integer, which may be negative.
    * @throws ClerkError NOT_A_NUMBER if the value is not an integer, or the sum is not a safe integer.
    */
   async add(key: Key, amount: number, options?: UpdateOptions): Promise<number> {
     checkOptions("add", options, updateOptionNames);
-    const addition = addOperation(this.#view, key, amount, options?.ttlMs);
+    const addition = addOperation(this.#view, key, amount, options?.initialTtlMs);
     const read = { kind: OperationKind.read, read: { key: addition.key } };
     return getSum(await this.#calls.write("add", { operations: [addition, read] }, options));
   }
@@ -273,7 +273,7 @@ export class Namespace<In = string | Uint8Array, Out = string> {
     options?: UpdateOptions,
   ): Promise<Out | undefined> {
     checkOptions("update", options, updateOptionNames);
-    if (options?.ttlMs !== undefined) checkInteger(options.ttlMs, 1, "ttlMs");
+    if (options?.initialTtlMs !== undefined) checkInteger(options.initialTtlMs, 1, "initialTtlMs");
     const caller = new AsyncResource("mprpc-raft.update");
     let outcome!: { result: Out | undefined } | { error: unknown };
     // Copy the bytes, because the application may mutate them and other updates share the same value.
@@ -314,7 +314,8 @@ export class Namespace<In = string | Uint8Array, Out = string> {
 
   /**
    * Atomically deletes all keys in a range.
-   * @throws ClerkError TOO_MANY_KEYS if the range exceeds the server's `maxKeysPerRequest`.
+   * @throws ClerkError TOO_MANY_KEYS if the range exceeds the server's `maxKeysPerRequest`; INVALID_ARGUMENT for a
+   * bound that is present but undefined.
    */
   async deleteRange(range: KeyRange, options?: CallOptions): Promise<DeleteResult> {
     checkOptions("deleteRange", options, callOptionNames);

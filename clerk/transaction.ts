@@ -27,6 +27,7 @@ import type { Held } from "./locks/lock.js";
 import { listNamedKeys } from "./calls/pendingKeys.js";
 import { toBytes, type KeyValue, type Key, type KeyRange, type View } from "./view.js";
 import { equalBytes, noBytes } from "../lib/bytes.js";
+import type { UpdateOptions } from "./calls/updates.js";
 
 const relations = {
   "=": Relation.equal,
@@ -228,10 +229,10 @@ export class Transaction<
     return this.#add(appendOperation(this.#view, key, tail));
   }
 
-  /** Adds an integer to the value of `key`; a missing key counts as 0. `ttlMs` applies only if this creates the key. */
-  add(key: Key, amount: number, settings?: Pick<PutSettings, "ttlMs">): this {
-    checkOptions("transaction.add", settings, { ttlMs: true });
-    return this.#add(addOperation(this.#view, key, amount, settings?.ttlMs));
+  /** Adds an integer to the value of `key`; a missing key counts as 0. `initialTtlMs` applies only if this creates the key. */
+  add(key: Key, amount: number, settings?: Pick<UpdateOptions, "initialTtlMs">): this {
+    checkOptions("transaction.add", settings, { initialTtlMs: true });
+    return this.#add(addOperation(this.#view, key, amount, settings?.initialTtlMs));
   }
 
   /** Deletes `key`. */
@@ -476,13 +477,20 @@ export function addOperation(
   amount: number,
   ttlMs: number | undefined,
 ): Operation {
-  if (ttlMs !== undefined) checkInteger(ttlMs, 1, "ttlMs");
+  if (ttlMs !== undefined) checkInteger(ttlMs, 1, "initialTtlMs");
   checkInteger(amount, -Number.MAX_SAFE_INTEGER, "the amount");
   return { kind: OperationKind.add, key: view.key(key), number: amount, ttlMs };
 }
 
 export function deleteOperations(view: View<never, unknown>, range: KeyRange): Operation[] {
-  return view.ranges(range).map(({ key, end }) => ({ kind: OperationKind.delete, key, end }));
+  const ranges = view.ranges(range);
+  // An undefined bound is often the result of reading a missing key, and would extend the deletion.
+  for (const name of ["prefix", "from", "to"] as const)
+    if (name in range && range[name] === undefined)
+      throw invalidArgument(
+        `deleteRange: "${name}" is undefined. To leave that bound open, omit it`,
+      );
+  return ranges.map(({ key, end }) => ({ kind: OperationKind.delete, key, end }));
 }
 
 // --- helpers

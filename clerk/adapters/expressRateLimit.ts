@@ -4,7 +4,7 @@
  */
 
 import { createHash } from "node:crypto";
-import { checkInteger, checkNamespace, checkOptions } from "../clerkError.js";
+import { checkInteger, checkNamespace, checkOptions, invalidArgument } from "../clerkError.js";
 import { text, type CallOptions, type KeyValue, type Namespace } from "../index.js";
 import { toLimits } from "./timeout.js";
 
@@ -13,8 +13,8 @@ const hashLength = 64;
 
 /** Options of the `RateLimitStore` constructor. */
 export interface RateLimitStoreOptions {
-  /** Key prefix for the counters. Each limiter needs its own. Default: `rate-limit/`. */
-  readonly prefix?: string | undefined;
+  /** Key prefix for the counters. Each limiter needs its own, such as `rate-limit/login/`. */
+  readonly prefix: string;
   /** An operation fails after this many milliseconds, including retries. At least 1, or Infinity. Default: 4,000. */
   readonly timeoutMs?: number | undefined;
 }
@@ -32,7 +32,8 @@ export interface RateLimitInfo {
  * client's first request and ends by the wall clock of the cluster's leader, like any key's TTL.
  *
  * ```ts
- * app.use(rateLimit({ windowMs: 60_000, limit: 100, store: new RateLimitStore(clerk) }));
+ * const store = new RateLimitStore(clerk, { prefix: "rate-limit/api/" });
+ * app.use(rateLimit({ windowMs: 60_000, limit: 100, store }));
  * ```
  */
 export class RateLimitStore {
@@ -45,10 +46,14 @@ export class RateLimitStore {
   #windowMs = 60_000;
 
   /** The caller is responsible for closing `clerk`. @throws ClerkError INVALID_ARGUMENT for an invalid option. */
-  constructor(clerk: Namespace, options: RateLimitStoreOptions = {}) {
+  constructor(clerk: Namespace, options: RateLimitStoreOptions) {
     checkNamespace(clerk);
     checkOptions("RateLimitStore", options, { prefix: true, timeoutMs: true });
-    this.prefix = options.prefix ?? "rate-limit/";
+    if (options?.prefix === undefined)
+      throw invalidArgument(
+        'RateLimitStore requires a prefix of its own, such as { prefix: "rate-limit/login/" }, because limiters with the same prefix share their counters',
+      );
+    this.prefix = options.prefix;
     this.#limits = toLimits(options.timeoutMs);
     this.#counters = clerk.namespace(this.prefix).withCodec(text);
   }

@@ -9,7 +9,7 @@ import type { Calls } from "./calls.js";
 /** The options of `Namespace.add` and `Namespace.update`. */
 export interface UpdateOptions extends CallOptions {
   /** The TTL in milliseconds if the call creates the key. An existing key keeps its expiry. Default: no expiry. */
-  readonly ttlMs?: number | undefined;
+  readonly initialTtlMs?: number | undefined;
 }
 
 /** Computes the new value from the current one. Undefined stands for a missing key. Must not throw. */
@@ -147,7 +147,7 @@ function applyChanges(present: Uint8Array | undefined, updates: readonly Update[
   let value = present;
   let expiry: { keepLease?: true; ttlMs?: number | undefined } = { keepLease: true };
   for (const { change, options } of updates) {
-    if (value === undefined) expiry = { ttlMs: options.ttlMs };
+    if (value === undefined) expiry = { ttlMs: options.initialTtlMs };
     value = change(value);
   }
   return { value, expiry };

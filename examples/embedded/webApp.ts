@@ -95,7 +95,7 @@ const limiter = rateLimit({
   windowMs: 3_600_000,
   limit: 5,
   keyGenerator: (request) => String(request.params["customer"]),
-  store: new RateLimitStore(clerk),
+  store: new RateLimitStore(clerk, { prefix: "rate-limit/" }),
 });
 app.post("/orders/:customer", limiter, (request, response, next) => {
   if (flags.get("closed")) {

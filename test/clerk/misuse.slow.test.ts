@@ -136,10 +136,11 @@ it("a transaction spans namespaces, with their types", async () => {
 });
 
 it.each([
-  ["add", (ttlMs: number) => clerk.add("window/add", 1, { ttlMs })],
+  ["add", (ttlMs: number) => clerk.add("window/add", 1, { initialTtlMs: ttlMs })],
   [
     "update",
-    (ttlMs: number) => clerk.json<number>("").update("window/update", (n = 0) => n + 1, { ttlMs }),
+    (ttlMs: number) =>
+      clerk.json<number>("").update("window/update", (n = 0) => n + 1, { initialTtlMs: ttlMs }),
   ],
 ])("%s with a TTL counts within a fixed window", async (_name, hit) => {
   const hourMs = 3_600_000;

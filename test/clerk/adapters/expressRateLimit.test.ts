@@ -15,7 +15,7 @@ test("servers enforce one exact limit, with one write per request, and a window 
       const limiter = rateLimit({
         windowMs,
         limit: 10,
-        store: new RateLimitStore(cluster.clerk()),
+        store: new RateLimitStore(cluster.clerk(), { prefix: "rate-limit/" }),
       });
       const server = createServer(express().use(limiter, (_, response) => void response.end()));
       onTestFinished(() => void server.close());
@@ -37,7 +37,7 @@ test("servers enforce one exact limit, with one write per request, and a window 
 });
 
 test("a decrement neither creates a counter nor takes it below 0", async () => {
-  const store = new RateLimitStore((await startCluster()).clerk());
+  const store = new RateLimitStore((await startCluster()).clerk(), { prefix: "rate-limit/" });
   store.init({ windowMs });
   await store.decrement("ada");
   expect(await store.get("ada")).toBeUndefined();

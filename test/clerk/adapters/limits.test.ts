@@ -14,7 +14,7 @@ test("every operation of every adapter gives up during an outage", async () => {
   const cluster = await startCluster();
   const clerk = cluster.clerk({ timeoutMs: Infinity });
   await cluster.stop(0);
-  const options = { timeoutMs: 20 };
+  const options = { prefix: "a/", timeoutMs: 20 };
   const limiter = new RateLimitStore(clerk, options);
   const cache = new KeyvClerk(clerk, options);
   const store = new ClerkStore(clerk, options);
@@ -69,10 +69,10 @@ function spyOnReads() {
 test("the timeout defaults to 4 s, and must be positive", async () => {
   const clerk = (await startCluster()).clerk();
   const reads = spyOnReads();
-  await new RateLimitStore(clerk).get("a");
+  await new RateLimitStore(clerk, { prefix: "rate-limit/" }).get("a");
   expect(reads).toHaveBeenCalledWith("a", { timeoutMs: 4_000 });
   for (const Adapter of [RateLimitStore, ClerkStore, KeyvClerk])
-    expect(() => new Adapter(clerk, { timeoutMs: 0 })).toThrow("timeoutMs");
+    expect(() => new Adapter(clerk, { prefix: "a/", timeoutMs: 0 })).toThrow("timeoutMs");
 });
 
 test("the read and the write of a session's touch share one deadline", async () => {
@@ -88,7 +88,7 @@ test("the read and the write of a session's touch share one deadline", async () 
 
 test("long rate-limit keys take little space, and stay distinct", async () => {
   const clerk = (await startCluster()).clerk();
-  const limiter = new RateLimitStore(clerk);
+  const limiter = new RateLimitStore(clerk, { prefix: "rate-limit/" });
   const [first, second] = ["1".padStart(15_000), "2".padStart(15_000)];
   for (const client of [first, first, first, second]) await limiter.increment(client);
   await limiter.decrement(first);
@@ -99,7 +99,7 @@ test("long rate-limit keys take little space, and stay distinct", async () => {
 
 test("the limiter counts any input under a bounded key of its own", async () => {
   const clerk = (await startCluster()).clerk();
-  const limiter = new RateLimitStore(clerk);
+  const limiter = new RateLimitStore(clerk, { prefix: "rate-limit/" });
   const long = "x".repeat(9_000);
   await limiter.increment(long);
   const hash = (await clerk.list().toArray())[0]!.key.slice(limiter.prefix.length);

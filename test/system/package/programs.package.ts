@@ -2,7 +2,7 @@
 import { mkdir, readFile, symlink, writeFile } from "node:fs/promises";
 import path from "node:path";
 import { beforeAll, expect, it } from "vitest";
-import { waitTimeoutMs } from "../../support/eventually.js";
+import { eventually, waitTimeoutMs } from "../../support/eventually.js";
 import { freePorts } from "../../support/freePorts.js";
 import { execute, Subprocess } from "../../support/subprocess.js";
 import { shareTempDir } from "../../support/tempDir.js";
@@ -78,6 +78,32 @@ it("the code and the table of commands in docs/guides/coming-from-redis.md run",
       ${findTableCode(page)}
     }`;
   expect(await runTyped(code)).toBe(blocks(page, "text"));
+});
+
+it("the CommonJS application in docs/guides/coming-from-redis.md is ready once its cluster has formed", async () => {
+  const [store, app] = new Page("docs/guides/coming-from-redis.md").code("js");
+  const ports = await freePorts(4);
+  const peers = ports.slice(2).map((port) => `127.0.0.1:${port}`);
+  const startInstance = async (id: number): Promise<Subprocess> => {
+    const cwd = path.join(dir, `commonjs${id}`);
+    const network = JSON.stringify({
+      address: peers[id],
+      peers,
+      secret: "3f9a1c7e5b2d8046".repeat(2),
+    });
+    await mkdir(cwd);
+    await writeFile(path.join(cwd, "package.json"), "{}");
+    await writeFile(path.join(cwd, "store.js"), store!.replace('"data"', `"data", ...${network}`));
+    await writeFile(path.join(cwd, "app.js"), app!.replace("8080", `${ports[id]}`));
+    return new Subprocess(["app.js"], { cwd });
+  };
+  const get = (route: string) =>
+    fetch(`http://127.0.0.1:${ports[0]}${route}`).catch(() => undefined);
+  await startInstance(0);
+  expect(await eventually("a response", () => get("/readyz"))).toHaveProperty("status", 503);
+  await startInstance(1);
+  await eventually("readiness", async () => (await get("/readyz"))?.ok);
+  expect(await (await get("/"))!.text()).toBe("1");
 });
 
 it("the first program in docs/guides/embedding.md runs, and the second compiles", async () => {

@@ -93,7 +93,7 @@ app.use(
     limit: 100,
     // All visitors have the same IP address here.
     keyGenerator: (request) => request.get("visitor"),
-    store: new RateLimitStore(clerk),
+    store: new RateLimitStore(clerk, { prefix: "rate-limit/" }),
   }),
   session({
     store: new ClerkStore(clerk),

@@ -28,7 +28,7 @@ async function repeat(count: number, call: (n: number) => Promise<unknown>): Pro
 async function ageOurs(scale: number): Promise<Restart> {
   const dataDir = await createDir();
   const node = await startNode({ dataDir });
-  const limiter = new RateLimitStore(node.clerk, { timeoutMs: Infinity });
+  const limiter = new RateLimitStore(node.clerk, { prefix: "rate-limit/", timeoutMs: Infinity });
   await repeat(sessions, (n) => node.clerk.put(`session/${n}`, value, { ttlMs }));
   await repeat(requests * scale, (n) => limiter.increment(`${n % visitors}`));
   await node.close();

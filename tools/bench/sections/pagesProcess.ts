@@ -24,7 +24,10 @@ async function openStores(backend: Backend) {
   }
   const node = await startNode(backend);
   await node.ready();
-  return { store: new ClerkStore(node.clerk), counters: new RateLimitStore(node.clerk) };
+  return {
+    store: new ClerkStore(node.clerk),
+    counters: new RateLimitStore(node.clerk, { prefix: "rate-limit/" }),
+  };
 }
 
 const { store, counters } = await openStores(JSON.parse(process.argv[2]!) as Backend);
