@@ -29,7 +29,7 @@ export function asError(thrown: unknown): Error {
   return isError(thrown) ? thrown : new Error(String(thrown));
 }
 
-/** For the result of a hook that must be synchronous: if it is a promise after all, its rejection must not end the process. */
+/** For a result that nobody awaits: if it is a promise, its rejection must not end the process. */
 export function ignoreRejection(result: unknown): void {
   Promise.resolve(result).catch(() => {});
 }

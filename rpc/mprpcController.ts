@@ -13,7 +13,7 @@ import {
   type ErrorDetail,
 } from "./status.js";
 import { bindContext } from "../lib/background.js";
-import { performance } from "../lib/timers.js";
+import { performance, setImmediate } from "../lib/timers.js";
 
 /**
  * Received metadata, decoded on first access.
@@ -90,7 +90,7 @@ interface Failure {
   /** Cached result of `MprpcController.error`. */
   error: RpcError | null;
   /** See `MprpcController.raiseFailure`. */
-  isRaised?: boolean;
+  state: "pending" | "raised" | "final";
 }
 
 /** Shared, because some clients end every stream by canceling it. */
@@ -116,6 +116,8 @@ export class MprpcController {
   deadline = Infinity;
   /** Server: the connection that the call arrived on, with the client's address and identity. */
   origin: CallOrigin = noOrigin;
+  /** Server: whether the call passes through interceptors. @internal */
+  declare isIntercepted?: true;
 
   #metadata: MetadataSlot;
   #replyMetadata: MetadataSlot;
@@ -252,16 +254,20 @@ export class MprpcController {
 
   /**
    * Server: returns `error()`, to be thrown to the next outer interceptor. From then on, an interceptor can recover from
-   * the failure, unless the call is canceled. @internal
+   * the failure, unless the call is canceled.
+   *
+   * The layers share this controller, so a failure counts as that of the first layer to return. If none returns in the
+   * same event-loop iteration, it may come from an outer layer's timer. It is then final, and nothing replaces it.
+   * @internal
    */
   raiseFailure(): RpcError {
-    this.#failure!.isRaised = !this.#canceled;
+    if (this.#failure?.state === "pending" && !this.#canceled) this.#failure.state = "raised";
     return this.error();
   }
 
   /** Server: true if the call has a failure that `raiseFailure` has not made recoverable. @internal */
   get hasPendingFailure(): boolean {
-    return this.#failure !== null && this.#failure.isRaised !== true;
+    return this.#failure !== null && this.#failure.state !== "raised";
   }
 
   /** Returns true if `status` is not OK. */
@@ -309,9 +315,15 @@ export class MprpcController {
     cause?: unknown,
     details: readonly ErrorDetail[] = noDetails,
   ): void {
+    if (this.#failure?.state === "final") return;
     const kept = status === RpcStatus.OK ? RpcStatus.UNKNOWN : statusFromNumber(status);
     const text = reason || statusName(kept);
-    this.#failure = { status: kept, text, cause, details, error: null };
+    const failure: Failure = { status: kept, text, cause, details, error: null, state: "pending" };
+    this.#failure = failure;
+    if (this.isIntercepted)
+      setImmediate(() => {
+        if (failure.state === "pending" && !this.#canceled) failure.state = "final";
+      });
   }
 
   /**

@@ -1,3 +1,4 @@
+import { ignoreRejection } from "../../lib/errors.js";
 import { copyMessage } from "../encodedMessage.js";
 import {
   chainInterceptors,
@@ -39,6 +40,7 @@ export function interceptService(
 function guardLayer(layer: CallNext): CallNext {
   return async (call) => {
     const { controller } = call;
+    controller.isIntercepted = true;
     // This failure is the calling interceptor's. It stays pending until that returns, so catching it can't undo it.
     if (controller.hasPendingFailure) throw controller.error();
     // Any other failure belongs to an earlier attempt.
@@ -48,6 +50,7 @@ function guardLayer(layer: CallNext): CallNext {
       if (reply.kind === "server_stream")
         reply = { ...reply, messages: guardMessages(reply.messages, controller) };
       if (!controller.hasPendingFailure) return reply;
+      if (reply.kind === "server_stream") ignoreRejection(iterate(reply.messages).return?.());
     } catch (thrown) {
       if (!controller.hasPendingFailure) throw thrown;
     }

@@ -386,6 +386,26 @@ describe("setFailed on a server", () => {
     },
   );
 
+  test.each(["replies", "throws"])(
+    "is final while the handler is running, although that then %s",
+    async (action) => {
+      const { feed, channel } = await startFeed({ interceptors: [retryingAll] });
+      const gate = deferred();
+      feed.get = async (_, controller) => {
+        if (feed.controllers.push(controller) > 1) return {};
+        await gate.promise;
+        if (action === "throws") throw new RpcError(RpcStatus.UNAVAILABLE, "try again");
+        return {};
+      };
+      const reply = get(channel, "k");
+      await until(() => feed.controllers.length > 0, "the handler runs");
+      deny(feed.controllers[0]!);
+      setImmediate(gate.resolve);
+      await expect(reply).rejects.toMatchObject(isDenied);
+      expect(feed.controllers).toHaveLength(1);
+    },
+  );
+
   test("in a handler can be retried with success, and follows the messages before it", async () => {
     const { feed, channel } = await startFeed({ interceptors: [retryingAll] });
     let attempts = 0;
