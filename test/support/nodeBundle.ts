@@ -1,4 +1,4 @@
-import { spawnSync } from "node:child_process";
+import { execFileSync, spawnSync } from "node:child_process";
 import { existsSync, readFileSync, rmSync } from "node:fs";
 import { mkdir, writeFile } from "node:fs/promises";
 import path from "node:path";
@@ -12,7 +12,7 @@ const outfile = path.resolve("build/tests/node.js");
  */
 export default async function bundleNode(): Promise<void> {
   if (process.env["NODE_BUNDLE"] !== undefined) return;
-  warnIfStale();
+  updateIfStale();
   process.env["NODE_BUNDLE"] = path.resolve("test/support/startNode.cjs");
   const { outputFiles } = await build({
     stdin: {
@@ -43,10 +43,14 @@ export default async function bundleNode(): Promise<void> {
   await writeFile(outfile, text);
 }
 
-/** The warning is repeated at the end, where it can't scroll out of sight. */
-function warnIfStale(): void {
+/**
+ * Rebuilds the worker's script, so that embedded nodes in the test's process run the current source. The warning about the
+ * rest is repeated at the end, where it can't scroll out of sight.
+ */
+function updateIfStale(): void {
   if (spawnSync(process.execPath, ["tools/build.mjs", "is-fresh"]).status === 0) return;
-  const text = `WARNING: the build is stale. Embedded nodes and child processes run the code of the last build, not your changes. Run "npm run build".\n`;
+  execFileSync(process.execPath, ["tools/build.mjs", "worker"], { stdio: "inherit" });
+  const text = `WARNING: dist/ is stale. Child processes run the code of the last build, not your changes. Run "npm run build".\n`;
   console.warn(text);
   process.once("exit", () => console.warn(text));
 }

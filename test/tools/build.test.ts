@@ -6,7 +6,7 @@ import { tempDir } from "../support/tempDir.js";
 
 const script = new URL("../../tools/build.mjs", import.meta.url).pathname;
 
-test("a build is stale after a source change, but not after npm start has written data", async () => {
+test("a build is stale after a source change, but not after npm start or npm pack", async () => {
   const folder = tempDir();
   const write = async (file: string, minutesAgo: number): Promise<void> => {
     const name = path.join(folder, file);
@@ -21,6 +21,7 @@ test("a build is stale after a source change, but not after npm start has writte
   expect(isBuilt()).toBe(false);
   await write("dist/licenses.txt", 2);
   await write("data/node0.log", 0);
+  await write("mprpc-raft-0.1.0.tgz", 0);
   expect(isBuilt()).toBe(true);
   await write("raft/raft.ts", 1);
   expect(isBuilt()).toBe(false);

@@ -75,7 +75,9 @@ test.each([
   ["ClusterNode", "cluster"],
 ])("a stack trace shows %s in a file that is named after its layer", (name, prefix) => {
   const scripts = installed.files.filter((file) => file.endsWith(".js"));
-  expect(scripts.find((file) => read(file).includes(`\nclass ${name} `))).toContain(`/${prefix}`);
+  expect(scripts.find((file) => read(file).includes(`\nvar ${name} = class `))).toContain(
+    `/${prefix}`,
+  );
 });
 
 test("the pages link only to files in the package", () => {
