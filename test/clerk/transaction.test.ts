@@ -25,7 +25,7 @@ describe("a transaction", () => {
 
   it("gives a counter its TTL only if the add creates it, also after earlier steps", () =>
     withStore(async ({ clerk }) => {
-      const ttl = { ttlMs: 60_000 };
+      const ttl = { initialTtlMs: 60_000 };
       await clerk.transaction().put("old", "5").put("deleted", "5").commit();
       const steps = clerk.transaction().delete("deleted").put("put", "5");
       for (const key of ["deleted", "new", "new", "old", "put"]) steps.add(key, 1, ttl);

@@ -5,6 +5,10 @@ import { planInstances, runProgram, secret, start, startProcess, whenReady } fro
 
 const getWarnings = ({ err }: Subprocess): string[] => err.match(/\[mprpc-raft\/.*/g) ?? [];
 
+const wait = (options: object) =>
+  runProgram(`const node = await startNode(${JSON.stringify(options)});
+      await Promise.all([node.ready(), node.clerk.lock("private")]);`);
+
 /** The cases share one test, because each takes half a minute. */
 test("an endless wait warns once, with the error of each peer", async () => {
   const [member, outsider, absent] = await planInstances(3);
@@ -27,9 +31,6 @@ test("an endless wait warns once, with the error of each peer", async () => {
   const warn = (fields: object, line: string) => void ("finding" in fields && lines.push(line));
   const log = { debug() {}, info() {}, warn, error: warn };
   const { clerk } = await start({ ...outsider!, secret: secret.repeat(2), log });
-  const wait = (options: object) =>
-    runProgram(`const node = await startNode(${JSON.stringify(options)});
-      await Promise.all([node.ready(), node.clerk.lock("private")]);`);
   const cases: [Subprocess, RegExp][] = [
     [wait(member!), /^(?=.*secrets differ)(?=.*ECONNREFUSED)/],
     [

@@ -1,7 +1,7 @@
 import path from "node:path";
 import { onTestFinished } from "vitest";
 import { startNode, type EmbeddedNode, type StartNodeOptions } from "../../embed/index.js";
-import { freePorts } from "../../lib/freePorts.js";
+import { freePorts } from "../support/freePorts.js";
 import { waitTimeoutMs } from "../support/eventually.js";
 import { root as projectRoot } from "../support/processCluster.js";
 import { Subprocess } from "../support/subprocess.js";

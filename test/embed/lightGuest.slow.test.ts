@@ -3,7 +3,7 @@ import { readdirSync, statSync } from "node:fs";
 import path from "node:path";
 import { expect, onTestFinished, test } from "vitest";
 import { MiB } from "../../lib/bytes.js";
-import { freePorts } from "../../lib/freePorts.js";
+import { freePorts } from "../support/freePorts.js";
 import { tempDir } from "../support/tempDir.js";
 import { planInstances, runProgram, start, startProcess } from "./instances.js";
 

@@ -3,6 +3,7 @@ import { setImmediate } from "node:timers/promises";
 import { describe, expect, test, vi } from "vitest";
 import { anyAborted } from "../../lib/abortListeners.js";
 import { collectGarbage } from "../support/memory.js";
+import { patiently } from "../support/eventually.js";
 
 async function expectCollected(target: WeakRef<object>): Promise<void> {
   await vi.waitFor(async () => {
@@ -10,7 +11,7 @@ async function expectCollected(target: WeakRef<object>): Promise<void> {
     await setImmediate();
     collectGarbage();
     expect(target.deref()).toBeUndefined();
-  });
+  }, patiently);
 }
 
 /** Like a watch or a recipe, it combines its own signal with the application's. */
@@ -55,6 +56,9 @@ describe("anyAborted", () => {
     const owner = new WeakRef(new Owner(shutdown.signal));
     use(owner.deref()!);
     await expectCollected(owner);
-    await vi.waitFor(() => expect(getEventListeners(shutdown.signal, "abort")).toEqual([]));
+    await vi.waitFor(
+      () => expect(getEventListeners(shutdown.signal, "abort")).toEqual([]),
+      patiently,
+    );
   });
 });

@@ -1,6 +1,7 @@
 import { expect, test } from "vitest";
 import { ApplyChan } from "../../raft/applyChan.js";
 import type { ApplyMsg } from "../../raft/applyMsg.js";
+import { patiently } from "../support/eventually.js";
 
 function command(index: number): ApplyMsg {
   return {
@@ -49,7 +50,7 @@ test("later batches wait for the consumer's promise", async () => {
   }
   expect(seen).toEqual([[1]]);
   goOn!();
-  await expect.poll(() => seen).toEqual([[1], [2, 3]]);
+  await expect.poll(() => seen, patiently).toEqual([[1], [2, 3]]);
   chan.close();
   goOn!();
   await ended;

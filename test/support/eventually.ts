@@ -23,6 +23,9 @@ export async function eventually<T>(
   }
 }
 
+/** Options for `vi.waitFor` and `expect.poll`, which would otherwise give up after one second. */
+export const patiently = { timeout: waitTimeoutMs };
+
 /**
  * Retries `check`, which asserts on the diagnosis of in-process nodes, until it passes. On timeout, throws its last error.
  *

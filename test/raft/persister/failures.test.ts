@@ -4,6 +4,7 @@ import { StorageError } from "../../../lib/files/storageError.js";
 import type { WalPersister } from "../../../raft/persister/walPersister.js";
 import { MemoryDisk, type DiskOpName } from "../../support/memoryDisk.js";
 import { big, entries, entry, open, save, segmentPath, writeSnapshot } from "./support.js";
+import { patiently } from "../../support/eventually.js";
 
 let disk: MemoryDisk;
 beforeEach(() => {
@@ -46,7 +47,7 @@ describe.each([true, false])("with blocking fsync: %s", (waits) => {
     disk.calls.length = 0;
     persister.save({ hardState: null, entries: [entry(4)] }, onDurable);
     persister.save({ hardState: { term: 2, votedFor: 1 }, entries: [] }, onDurable);
-    await vi.waitFor(() => expect(onFailure).toHaveBeenCalledOnce());
+    await vi.waitFor(() => expect(onFailure).toHaveBeenCalledOnce(), patiently);
     const [error] = onFailure.mock.calls.at(0)!;
     expect(error).toBeInstanceOf(StorageError);
     expect(error).toMatchObject({ code, file: segmentPath(1) });
@@ -70,7 +71,7 @@ describe.each([true, false])("with blocking fsync: %s", (waits) => {
       setImmediate(task);
     };
     persister.save({ hardState: null, entries: [entry(1)] }, onDurable);
-    await vi.waitFor(() => expect(persister.onFailure).toHaveBeenCalled());
+    await vi.waitFor(() => expect(persister.onFailure).toHaveBeenCalled(), patiently);
     await persister.close();
     expect(onDurable).not.toHaveBeenCalled();
   });
@@ -91,7 +92,7 @@ test("a failure to create the next segment is fatal, and close still unlocks the
   persister.onFailure = onFailure;
   failOnce("write", "ENOSPC", ".log.tmp");
   persister.save({ hardState: null, entries: [big(1), big(2), big(3)] }, () => {});
-  await vi.waitFor(() => expect(onFailure).toHaveBeenCalledOnce());
+  await vi.waitFor(() => expect(onFailure).toHaveBeenCalledOnce(), patiently);
   expect(onFailure.mock.calls.at(0)!.at(0)).toMatchObject({ code: "DISK_FULL" });
   await persister.close();
   disk.fault = () => null;
@@ -112,11 +113,11 @@ test("an fsync that completes after another failure is not acknowledged", async 
   disk.defer = (task, path) => (path.endsWith(".tmp") ? nextSegment : log).push(task);
   failOnce("rename", "EIO", ".log.tmp");
   persister.save({ hardState: null, entries: [big(1), big(2), big(3)] }, onDurable);
-  await vi.waitFor(() => expect([log.length, nextSegment.length]).toEqual([1, 1]));
+  await vi.waitFor(() => expect([log.length, nextSegment.length]).toEqual([1, 1]), patiently);
   persister.save({ hardState: null, entries: [entry(4)] }, onDurable);
   disk.calls.length = 0;
   nextSegment[0]?.();
-  await vi.waitFor(() => expect(onFailure).toHaveBeenCalledOnce());
+  await vi.waitFor(() => expect(onFailure).toHaveBeenCalledOnce(), patiently);
   log[0]?.();
   await new Promise(setImmediate);
   await persister.close();
@@ -154,7 +155,7 @@ test("an exception in a callback is fatal", async () => {
   persister.save({ hardState: null, entries: [entry(1)] }, () => {
     throw new Error("thrown");
   });
-  await vi.waitFor(() => expect(onFailure).toHaveBeenCalledOnce());
+  await vi.waitFor(() => expect(onFailure).toHaveBeenCalledOnce(), patiently);
   expect(onFailure.mock.calls.at(0)!.at(0)).toMatchObject({
     code: "MISUSE",
     cause: { message: "thrown" },

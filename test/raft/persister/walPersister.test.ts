@@ -18,6 +18,7 @@ import {
   writeSnapshot,
 } from "./support.js";
 import { tempDir } from "../../support/tempDir.js";
+import { patiently } from "../../support/eventually.js";
 
 let disk: MemoryDisk;
 beforeEach(() => {
@@ -161,13 +162,13 @@ describe("group commit", () => {
     const held: (() => void)[] = [];
     disk.defer = (task) => held.push(task);
     const first = save(persister, { entries: [entry(1)] });
-    await expect.poll(() => held.length).toBe(1);
+    await expect.poll(() => held.length, patiently).toBe(1);
     disk.calls.length = 0;
     const later = entries(2, 50).map((one) => save(persister, { entries: [one] }));
     expect(disk.calls).toEqual([]);
     held.shift()!();
     await first;
-    await expect.poll(() => held.length).toBe(1);
+    await expect.poll(() => held.length, patiently).toBe(1);
     held.shift()!();
     await Promise.all(later);
     expect(disk.calls.map((call) => call.replace(/ .*/, ""))).toEqual(["sync", "write", "sync"]);
@@ -184,7 +185,7 @@ describe("group commit", () => {
     };
     const before = persister.diskSteps;
     const saved = save(persister, { entries: [big(1), big(2), big(3)] });
-    await expect.poll(() => segmentPaths(disk).length).toBe(2);
+    await expect.poll(() => segmentPaths(disk).length, patiently).toBe(2);
     expect(persister.diskSteps).toBe(before);
     for (const sync of hanging) sync();
     await saved;
@@ -235,7 +236,7 @@ describe("segments", () => {
     const persister = await open(disk);
     expect(segmentPaths(disk)).toHaveLength(1);
     await save(persister, { entries: [big(1), big(2), big(3)] });
-    await expect.poll(() => segmentPaths(disk).length).toBe(2);
+    await expect.poll(() => segmentPaths(disk).length, patiently).toBe(2);
     disk.calls.length = 0;
     await save(persister, { entries: [big(4)] });
     expect(disk.calls.filter((call) => /^(open|rename)/.test(call))).toEqual([]);
@@ -246,7 +247,7 @@ describe("segments", () => {
   test("a preallocated segment is reused after a restart", async () => {
     const persister = await open(disk);
     await save(persister, { entries: [big(1), big(2), big(3)] });
-    await expect.poll(() => segmentPaths(disk).length).toBe(2);
+    await expect.poll(() => segmentPaths(disk).length, patiently).toBe(2);
     disk.crash(() => false);
     const again = await open(disk);
     await save(again, { entries: [big(4)] });

@@ -1,6 +1,7 @@
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 import { sendFrame, FollowerNode } from "./followerNode.js";
 import { fromHex, toHex, vectors } from "./vectorFiles.js";
+import { patiently } from "../../support/eventually.js";
 
 /**
  * `follower.json` holds an original C++ node's responses to leader and candidate requests. A JS node must respond with
@@ -150,7 +151,7 @@ describe("a follower of a C++ leader", () => {
   test("preserves commands byte for byte", async () => {
     await getResponse(recorded[14]!.requestHex);
     await getResponse(recorded[15]!.requestHex);
-    await expect.poll(() => node.applied.length).toBe(3);
+    await expect.poll(() => node.applied.length, patiently).toBe(3);
     const sent = recorded[14]!.requestHex;
     for (const command of node.applied) expect(sent).toContain(toHex(command));
   });

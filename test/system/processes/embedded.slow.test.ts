@@ -8,7 +8,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import type { Worker } from "node:worker_threads";
 import { expect, it } from "vitest";
 import { Clerk, startNode, type Logger, type StartNodeOptions } from "../../../embed/index.js";
-import { freePorts } from "../../../lib/freePorts.js";
+import { freePorts } from "../../support/freePorts.js";
 import { planInstances, secret, start, whenReady } from "../../embed/instances.js";
 import { closeLater } from "../../support/cleanup.js";
 import { eventually, waitTimeoutMs } from "../../support/eventually.js";
