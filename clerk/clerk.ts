@@ -236,9 +236,9 @@ export class Clerk extends Namespace {
       pinnedId: getPinnedId(nodes, settings.clusterId),
       mayBeCpp: login === undefined && security.tls === undefined,
       onRestore: () => leases.onRestore(),
-      onOutage(text) {
+      onOutage(message) {
         if (connect !== undefined || events.listenerCount("connectionError") > 0) return;
-        process.emitWarning(text, { code: "mprpc-raft/unreachable" });
+        process.emitWarning(message, { code: "mprpc-raft/unreachable" });
       },
       accepts: (address, isRemoved) =>
         (isRemoved || settings.discover !== false) && mayConnect(policy, address, isRemoved),

@@ -185,7 +185,8 @@ export class PublicHandle extends EventEmitter<NodeEvents> {
    * hands over leadership, stops, and releases its port and its directory. It remains a member of the cluster.
    *
    * Before that, it spends up to 5 s in all on earlier writes or proposals, on the tasks that it stops, and on a snapshot
-   * that shortens the store's next start. Unless the disk hangs, it completes within 8 s. Idempotent.
+   * that shortens the store's next start. Unless the disk hangs, it completes within 8 s, plus 1.5 s for the clients of
+   * an etcd port. Idempotent.
    * @throws StorageError if the disk fails during the shutdown. An earlier failure is not reported again.
    */
   close(): Promise<void> {

@@ -89,7 +89,7 @@ export class ClerkStore extends session.Store {
     toCallback(this.#load(id), done);
   }
 
-  /** Called by the middleware, which copies the result of `get` into the request's session. */
+  /** Called by the middleware, which copies the result of `get` into the request's session. @internal */
   override createSession(
     ...[request, data]: Parameters<session.Store["createSession"]>
   ): session.Session & SessionData {
