@@ -526,7 +526,7 @@ testPage("docs/guides/admin-ui.md", async (page, { own }) => {
   await own
     .start("npm install mprpc-raft; KV_SECRET=$(openssl rand -hex 32) node app.mjs")
     .prints("ready");
-  expect(await own.run("curl -si 127.0.0.1:7200/api/keys")).toContain("HTTP/1.1 401");
+  expect(await own.run("curl -si 127.0.0.1:7200/api/keys")).toContain("HTTP/1.1 403");
   expect(await own.run(page.shell("admin link"))).toContain("http://127.0.0.1:7200/");
 });
 
