@@ -23,14 +23,25 @@ async function start() {
   const cluster = closeAfterTest(await startSecured(3, settings));
   await addUser(cluster, "ada", [grant("puts/"), grant("deletes/")]);
   const root = cluster.clerkAs("root");
+  const countFullDisks = async (): Promise<number> =>
+    (await root.status()).filter(({ status }) => status?.diskIsLow).length;
   /** Each makes the cluster reject Ada's puts. */
   const causes = {
     quota: () => root.put("large", new Uint8Array(200_000)),
     disk: async () => {
-      freeBytes.mockResolvedValue(90 * MiB);
-      await eventually("full disks", async () =>
-        (await root.status()).every(({ status }) => status?.diskIsLow),
+      // The followers' disks fill first. Otherwise the leader might hand over to one of them, and redirect requests.
+      const { raft, persister } = cluster.node(await cluster.leader()).server;
+      freeBytes.mockImplementation(
+        async (directory) => (directory === persister.space.directory ? 1024 : 90) * MiB,
       );
+      await eventually("the followers' full disks", async () => (await countFullDisks()) === 2);
+      await root.put("probe", "");
+      const { lastLogIndex } = raft.status();
+      await eventually("the replies that report them", async () =>
+        raft.status().followers.every(({ matchIndex }) => matchIndex >= lastLogIndex),
+      );
+      freeBytes.mockResolvedValue(90 * MiB);
+      await eventually("full disks", async () => (await countFullDisks()) === 3);
     },
     permission: () =>
       changeAccess(cluster, { set_role: { name: "ada", grants: [grant("deletes/")] } }),
