@@ -6,7 +6,7 @@ import { adoptMessages } from "./streamSource.js";
 export interface InterceptedCall {
   /** The method being called, with its service, name and kind. */
   readonly method: MethodDescriptor;
-  /** All interceptors of a call share one controller. */
+  /** All interceptors of a call share its state. On a server, each of them and the handler get their own proxy of it. */
   readonly controller: MprpcController;
   /** The request message, or an AsyncIterable of messages if the client streams. */
   readonly request: unknown;

@@ -13,7 +13,7 @@ import {
   type ErrorDetail,
 } from "./status.js";
 import { bindContext } from "../lib/background.js";
-import { performance, setImmediate } from "../lib/timers.js";
+import { performance } from "../lib/timers.js";
 
 /**
  * Received metadata, decoded on first access.
@@ -89,8 +89,6 @@ interface Failure {
   readonly details: readonly ErrorDetail[];
   /** Cached result of `MprpcController.error`. */
   error: RpcError | null;
-  /** See `MprpcController.raiseFailure`. */
-  state: "pending" | "raised" | "final";
 }
 
 /** Shared, because some clients end every stream by canceling it. */
@@ -116,8 +114,6 @@ export class MprpcController {
   deadline = Infinity;
   /** Server: the connection that the call arrived on, with the client's address and identity. */
   origin: CallOrigin = noOrigin;
-  /** Server: whether the call passes through interceptors. @internal */
-  declare isIntercepted?: true;
 
   #metadata: MetadataSlot;
   #replyMetadata: MetadataSlot;
@@ -252,24 +248,6 @@ export class MprpcController {
     this.#failure = null;
   }
 
-  /**
-   * Server: returns `error()`, to be thrown to the next outer interceptor. From then on, an interceptor can recover from
-   * the failure, unless the call is canceled.
-   *
-   * The layers share this controller, so a failure counts as that of the first layer to return. If none returns in the
-   * same event-loop iteration, it may come from an outer layer's timer. It is then final, and nothing replaces it.
-   * @internal
-   */
-  raiseFailure(): RpcError {
-    if (this.#failure?.state === "pending" && !this.#canceled) this.#failure.state = "raised";
-    return this.error();
-  }
-
-  /** Server: true if the call has a failure that `raiseFailure` has not made recoverable. @internal */
-  get hasPendingFailure(): boolean {
-    return this.#failure !== null && this.#failure.state !== "raised";
-  }
-
   /** Returns true if `status` is not OK. */
   failed(): boolean {
     return this.#failure !== null;
@@ -315,15 +293,9 @@ export class MprpcController {
     cause?: unknown,
     details: readonly ErrorDetail[] = noDetails,
   ): void {
-    if (this.#failure?.state === "final") return;
     const kept = status === RpcStatus.OK ? RpcStatus.UNKNOWN : statusFromNumber(status);
     const text = reason || statusName(kept);
-    const failure: Failure = { status: kept, text, cause, details, error: null, state: "pending" };
-    this.#failure = failure;
-    if (this.isIntercepted)
-      setImmediate(() => {
-        if (failure.state === "pending" && !this.#canceled) failure.state = "final";
-      });
+    this.#failure = { status: kept, text, cause, details, error: null };
   }
 
   /**

@@ -298,10 +298,6 @@ async function* iterateSource(
   const sent = new Fifo<unknown>();
   let ended = false;
   let stopped = false;
-  /** The source's own failure, which must follow the messages that are still queued. */
-  let failure: Error | undefined;
-  /** A source does not send after it has failed, so such a failure is an interceptor's. */
-  let hasSentAfterFailure = false;
   let wake: (() => void) | null = null;
   const stop = bindContext(() => {
     if (!ended && !stopped) source.onStopped();
@@ -312,13 +308,10 @@ async function* iterateSource(
       return !stopped && sent.length === 0;
     },
     send(message) {
-      hasSentAfterFailure ||= controller.failed();
       sent.push(copy(message));
       wake?.();
     },
     end() {
-      if (!ended && !stopped && !hasSentAfterFailure && controller.failed())
-        failure = controller.raiseFailure();
       ended = true;
       wake?.();
     },
@@ -332,8 +325,7 @@ async function* iterateSource(
       if (sent.length > 0) {
         yield sent.shift();
         source.onReady();
-      } else if (failure !== undefined) throw failure;
-      else if (ended) return;
+      } else if (ended) return;
       else await new Promise<void>((resolve) => (wake = resolve));
     }
   } finally {

@@ -19,6 +19,7 @@ import {
   onIterationEnd,
   toAsyncIterable,
 } from "../streamSource.js";
+import { CallLayer, getSharedController } from "./callLayer.js";
 
 type CopyReply = (codec: Codec<unknown>, reply: unknown) => unknown;
 
@@ -36,48 +37,52 @@ export function interceptService(
   return new InterceptedService(service, guarded, copyReply);
 }
 
-/** Makes `controller.setFailed` act like a throw from `layer`, which is an interceptor or the handler. */
-function guardLayer(layer: CallNext): CallNext {
+/**
+ * Makes `controller.setFailed` act like a throw from `run`, which is an interceptor or the handler. With `failsAtEnd`,
+ * the failure follows the last message of a running stream, as a handler's does without interceptors.
+ */
+function guardLayer(run: CallNext, { failsAtEnd = false } = {}): CallNext {
   return async (call) => {
-    const { controller } = call;
-    controller.isIntercepted = true;
-    // This failure is the calling interceptor's. It stays pending until that returns, so catching it can't undo it.
-    if (controller.hasPendingFailure) throw controller.error();
-    // Any other failure belongs to an earlier attempt.
-    controller.clearFailure();
+    const layer = new CallLayer(call.controller);
+    layer.recover();
+    let messages: AsyncIterable<unknown> | undefined;
     try {
-      let reply = await layer(call);
-      if (reply.kind === "server_stream")
-        reply = { ...reply, messages: guardMessages(reply.messages, controller) };
-      if (!controller.hasPendingFailure) return reply;
-      if (reply.kind === "server_stream") ignoreRejection(iterate(reply.messages).return?.());
+      const reply = await run({ ...call, controller: layer.controller });
+      if (reply.kind !== "server_stream") {
+        layer.recover();
+        return reply;
+      }
+      messages = guardMessages(reply.messages, layer, failsAtEnd);
+      layer.throwIfFailed();
+      return { ...reply, messages };
     } catch (thrown) {
-      if (!controller.hasPendingFailure) throw thrown;
+      if (messages !== undefined) ignoreRejection(iterate(messages).return?.());
+      throw layer.failure ?? thrown;
     }
-    throw controller.raiseFailure();
   };
 }
 
-/**
- * Ends a running stream once the call has failed. All layers run at once here, so the failure may be that of the
- * outermost. It therefore stays pending, and no layer can recover from it.
- */
+/** Ends a running stream once its layer or an outer one has failed. */
 function guardMessages(
   messages: AsyncIterable<unknown>,
-  controller: MprpcController,
+  layer: CallLayer,
+  failsAtEnd: boolean,
 ): AsyncIterable<unknown> {
   deferErrors(messages);
+  const gate = failsAtEnd ? layer.outer : layer;
   const open = (): AsyncIterator<unknown> => {
     const iterator = iterate(messages);
     const next = async (): Promise<IteratorResult<unknown>> => {
-      const result = controller.hasPendingFailure ? null : await iterator.next();
-      if (result === null || controller.hasPendingFailure) {
-        await iterator.return?.();
-        throw controller.error();
+      try {
+        gate?.throwIfFailed();
+        const result = await iterator.next();
+        if (result.done === true) layer.recover();
+        else gate?.throwIfFailed();
+        return result;
+      } catch (thrown) {
+        if (layer.failure !== undefined) await iterator.return?.();
+        throw layer.failure ?? thrown;
       }
-      // This layer may have recovered from an inner one's failure.
-      if (result.done === true) controller.clearFailure();
-      return result;
     };
     return createIterator(next, () => iterator.return?.());
   };
@@ -115,8 +120,6 @@ class InterceptedService implements RpcService {
     let message: unknown = null;
     try {
       message = unaryMessage(await this.#unary(call));
-      // An interceptor may have recovered from a handler failure.
-      if (!call.controller.hasPendingFailure) call.controller.clearFailure();
     } catch (thrown) {
       call.controller.setThrown(thrown);
     }
@@ -131,7 +134,7 @@ function interceptStreams(
   copyReply: CopyReply,
 ): NonNullable<RpcService["callStream"]> {
   const ends = new WeakMap<MprpcController, Promise<void>>();
-  const handler = guardLayer(async ({ method, controller, request }) => {
+  const handler: CallNext = async ({ method, controller, request }) => {
     // Don't start the handler of a canceled call. It could wait forever for an abort event that has already fired.
     if (controller.isCanceled()) throw controller.abortSignal.reason;
     const messages = await toAsyncIterable(
@@ -143,15 +146,15 @@ function interceptStreams(
     const open = (): AsyncIterator<unknown> => (iterator = messages[Symbol.asyncIterator]());
     // The call has ended, so an error cannot be reported.
     ends
-      .get(controller)
+      .get(getSharedController(controller))
       ?.then(() => (iterator === undefined ? open().return?.() : undefined))
       .catch(() => {});
     return { kind: "server_stream", messages: { [Symbol.asyncIterator]: open } };
-  });
-  const stream = chainStreamInterceptors(interceptors, handler);
+  };
+  const stream = chainStreamInterceptors(interceptors, guardLayer(handler, { failsAtEnd: true }));
   return async (method, controller, request) => {
     let end!: () => void;
-    ends.set(controller, new Promise((resolve) => (end = resolve)));
+    ends.set(getSharedController(controller), new Promise((resolve) => (end = resolve)));
     try {
       return onIterationEnd(streamMessages(await stream({ method, controller, request })), end);
     } catch (thrown) {

@@ -328,8 +328,21 @@ const retryingAll: Interceptor = (next) => async (call) => {
   return reply.kind === "unary" ? reply : { ...reply, messages: resuming(reply) };
 };
 
+const callingTwice: Interceptor = (next) => async (call) =>
+  (await Promise.all([next(call), next(call)]))[0];
+
 const denyingAfter: Interceptor = (next) => (call) =>
   next(call).finally(() => deny(call.controller));
+
+/** Starts a server whose outer interceptor denies the latest call on `revoke`, and whose inner one retries. */
+async function startRevocable() {
+  let latest: MprpcController;
+  const outer: Interceptor = (next) => (call) => ((latest = call.controller), next(call));
+  return {
+    ...(await startFeed({ interceptors: [outer, retryingAll] })),
+    revoke: () => deny(latest),
+  };
+}
 
 describe("setFailed on a server", () => {
   test.each<[string, Interceptor]>([
@@ -364,7 +377,7 @@ describe("setFailed on a server", () => {
   test.each(["yields", "throws", "ends"])(
     "ends a running stream whose handler then %s",
     async (action) => {
-      const { feed, channel } = await startFeed({ interceptors: [retryingAll] });
+      const { feed, channel, revoke } = await startRevocable();
       const [gate, closed] = [deferred(), deferred()];
       feed.watch = async function* () {
         try {
@@ -378,7 +391,7 @@ describe("setFailed on a server", () => {
       };
       const stream = watch(channel);
       await stream.next();
-      deny(feed.controllers[0]!);
+      revoke();
       gate.resolve();
       await expect(stream.next()).rejects.toMatchObject(isDenied);
       await closed.promise;
@@ -389,7 +402,7 @@ describe("setFailed on a server", () => {
   test.each(["replies", "throws"])(
     "is final while the handler is running, although that then %s",
     async (action) => {
-      const { feed, channel } = await startFeed({ interceptors: [retryingAll] });
+      const { feed, channel, revoke } = await startRevocable();
       const gate = deferred();
       feed.get = async (_, controller) => {
         if (feed.controllers.push(controller) > 1) return {};
@@ -399,12 +412,69 @@ describe("setFailed on a server", () => {
       };
       const reply = get(channel, "k");
       await until(() => feed.controllers.length > 0, "the handler runs");
-      deny(feed.controllers[0]!);
-      setImmediate(gate.resolve);
+      revoke();
+      gate.resolve();
       await expect(reply).rejects.toMatchObject(isDenied);
       expect(feed.controllers).toHaveLength(1);
     },
   );
+
+  test("is not cleared by an inner retry, whenever a concurrent check calls it", async () => {
+    let microtasks = 0;
+    const check = async (controller: MprpcController): Promise<void> => {
+      for (let i = 0; i < microtasks; i++) await Promise.resolve();
+      deny(controller);
+    };
+    const checking: Interceptor = (next) => async (call) =>
+      (await Promise.all([next(call), check(call.controller)]))[0];
+    const { channel } = await startFeed({ interceptors: [checking, retryingAll] });
+    for (; microtasks < 30; microtasks++) {
+      await expect(get(channel, "k")).rejects.toMatchObject(isDenied);
+      expect(await collect(watch(channel))).toMatchObject({ values: [], error: isDenied });
+    }
+  });
+
+  test("in a handler can be retried, although the handler cleans up before it returns", async () => {
+    const { feed, channel } = await startFeed({ interceptors: [retryingAll] });
+    let attempts = 0;
+    const failEveryOther = async (controller: MprpcController): Promise<void> => {
+      if (attempts++ % 2 === 0) deny(controller);
+      await new Promise(setImmediate);
+    };
+    feed.get = ({ Key }, controller) => failEveryOther(controller).then(() => ({ Value: Key }));
+    expect(text((await get(channel, "k")).Value)).toBe("k");
+    feed.watch = async function* (_, controller) {
+      yield* texts("one");
+      await failEveryOther(controller);
+    };
+    const { values, error } = await collect(watch(channel));
+    expect([values, error?.code]).toEqual([["one", "one"], undefined]);
+  });
+
+  test("in a handler is not cleared by a concurrent attempt", async () => {
+    const { feed, channel } = await startFeed({ interceptors: [callingTwice] });
+    feed.get = async (_, controller) => {
+      if (feed.controllers.push(controller) === 1) deny(controller);
+      return {};
+    };
+    await expect(get(channel, "k")).rejects.toMatchObject(isDenied);
+  });
+
+  test("is visible to every layer, like the rest of the controller's state", async () => {
+    const seen: unknown[] = [];
+    const outer: Interceptor = (next) => (call) => {
+      Object.assign(call.controller, { user: "ann", metadata: { role: "guest" } });
+      return next(call).finally(() => seen.push(call.controller.errorText()));
+    };
+    const { feed, channel } = await startFeed({ interceptors: [outer] });
+    feed.get = (_, controller) => {
+      seen.push(Reflect.get(controller, "user"), controller.metadata.get("role"));
+      deny(controller);
+      return {};
+    };
+    await expect(get(channel, "k")).rejects.toMatchObject(isDenied);
+    expect(seen).toEqual(["ann", "guest", "no"]);
+  });
 
   test("in a handler can be retried with success, and follows the messages before it", async () => {
     const { feed, channel } = await startFeed({ interceptors: [retryingAll] });

@@ -138,8 +138,8 @@ export const rpcMutants: readonly Mutant[] = [
     name: "denied call reaches its handler",
     breaks: "an interceptor's setFailed is cleared when it calls next",
     layer,
-    file: "rpc/server/interceptService.ts",
-    from: "if (controller.hasPendingFailure) throw controller.error();",
+    file: "rpc/server/callLayer.ts",
+    from: "this.outer?.failure ?? ",
     to: "",
   },
   {

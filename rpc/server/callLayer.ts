@@ -1,0 +1,63 @@
+import type { MprpcController } from "../mprpcController.js";
+import type { RpcError } from "../status.js";
+
+const layerKey = Symbol("layer");
+type LayerController = MprpcController & { readonly [layerKey]?: CallLayer };
+
+/** Returns the call's own controller, given that of any of its layers. */
+export function getSharedController(controller: LayerController): MprpcController {
+  return controller[layerKey]?.shared ?? controller;
+}
+
+/**
+ * One invocation of a server interceptor or of the handler behind it. A retry may clear the failure of an inner layer,
+ * but never that of an outer one. Layers can run concurrently, so only the object on which `setFailed` was called tells
+ * whose failure it is. Each layer therefore gets its own proxy of the call's controller.
+ */
+export class CallLayer implements ProxyHandler<MprpcController> {
+  /** The proxy that the layer's code receives. */
+  readonly controller: MprpcController;
+  readonly outer: CallLayer | undefined;
+  readonly shared: MprpcController;
+  #failure: RpcError | undefined;
+
+  /** @param controller is that of the next outer layer, or the call's own for the outermost. */
+  constructor(controller: LayerController) {
+    this.outer = controller[layerKey];
+    this.shared = getSharedController(controller);
+    this.controller = new Proxy(this.shared, this);
+  }
+
+  /** The failure of the outermost layer that has one, up to this layer. */
+  get failure(): RpcError | undefined {
+    return this.outer?.failure ?? this.#failure;
+  }
+
+  throwIfFailed(): void {
+    if (this.failure !== undefined) throw this.failure;
+  }
+
+  /** Clears the failure of an inner layer or of an earlier attempt. Throws any other, such as an expired deadline. */
+  recover(): void {
+    this.throwIfFailed();
+    if (this.shared.isCanceled() && this.shared.failed()) throw this.shared.error();
+    this.shared.clearFailure();
+  }
+
+  /** Proxy trap. Methods and accessors must run on `shared`, because a proxy has no private fields. */
+  get(shared: MprpcController, key: PropertyKey): unknown {
+    if (key === layerKey) return this;
+    const value: unknown = Reflect.get(shared, key);
+    if (typeof value !== "function" || Object.hasOwn(shared, key)) return value;
+    if (key !== "setFailed" && key !== "setThrown") return value.bind(shared);
+    return (...args: unknown[]): void => {
+      value.apply(shared, args);
+      this.#failure = shared.error();
+    };
+  }
+
+  /** Proxy trap. */
+  set(shared: MprpcController, key: PropertyKey, value: unknown): boolean {
+    return Reflect.set(shared, key, value);
+  }
+}
