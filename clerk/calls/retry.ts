@@ -33,7 +33,8 @@ export class RetryLoop {
   /** Whether the last write took more than half of `attemptTimeoutMs`. Retrying does not help with slow disks. */
   #areWritesSlow = false;
   readonly #reportOutage: (call: Call) => boolean;
-  #isOutageReported = false;
+  /** The call that has reported the current outage. */
+  #reporter: Call | undefined;
 
   /** @param reportOutage is called with a call that keeps failing, until it returns true, once for each outage. */
   constructor(view: ClusterView, config: RetryConfig, reportOutage: (call: Call) => boolean) {
@@ -56,8 +57,10 @@ export class RetryLoop {
       if (call.stopped) return call.stopped;
       failingMs += Math.min(now - (last ?? now), maxCountedAttemptMs);
       last = now;
-      if (failingMs >= maxSilentOutageMs && call.deadline === Infinity && !isReported)
-        isReported = this.#isOutageReported ||= this.#reportOutage(call);
+      if (failingMs >= maxSilentOutageMs && call.deadline === Infinity && !isReported) {
+        if (this.#reporter === undefined && this.#reportOutage(call)) this.#reporter = call;
+        isReported = this.#reporter !== undefined;
+      }
 
       const first = options.at ?? view.current;
       const endpoint = tried.length === 0 ? first : view.findUntried(first, tried);
@@ -76,8 +79,9 @@ export class RetryLoop {
         : await this.#negotiate(call, endpoint);
       if (result === "connected") continue;
       if ("outcome" in result) {
-        // A call that needs no leader can succeed in the middle of an outage.
-        if (isReported || options.at === undefined) this.#isOutageReported = false;
+        // A call that needs no leader can succeed in the middle of an outage, so it counts only once the reporter has given up.
+        if (isReported || options.at === undefined || this.#reporter?.stopped)
+          this.#reporter = undefined;
         return result;
       }
 
