@@ -90,3 +90,8 @@ export const nodeDefaults: NodeOptions = getDefaults(nodeTable);
 
 /** Default port of a node that joins without `--listen`. Matches node 0 in `nodes.conf`. */
 export const defaultNodePort = 29_016;
+
+/** Resolves the `adminPort` setting for a node with the RPC port `nodePort`. */
+export function getAdminPort(adminPort: number, nodePort: number): number {
+  return adminPort < 0 ? nodePort + 1000 : adminPort;
+}

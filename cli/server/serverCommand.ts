@@ -47,7 +47,7 @@ import {
 import { storageExitCode } from "./storageExitCode.js";
 import { getErrorCode, getErrorMessage } from "../../lib/errors.js";
 import { freePorts } from "../../lib/freePorts.js";
-import { nodeDefaults } from "../../cluster/options.js";
+import { getAdminPort, nodeDefaults } from "../../cluster/options.js";
 import { formatAddress, isLoopbackHost, wildcardHosts } from "../../lib/address.js";
 
 const description = `Runs the nodes of a replicated key-value store. Without -i, runs every node in
@@ -178,7 +178,7 @@ function getAdminUrl(
   if (adminPort === 0 || replica.commandCodec === "boost") return undefined;
   const scheme = hasTls && !isLoopbackHost(adminHost) ? "https" : "http";
   const host = wildcardHosts.includes(adminHost) ? "127.0.0.1" : adminHost;
-  return `${scheme}://${formatAddress(host, adminPort < 0 ? port + 1000 : adminPort)}/`;
+  return `${scheme}://${formatAddress(host, getAdminPort(adminPort, port))}/`;
 }
 
 /** Catches the case where `KV_CERTS` points to a client certificate instead of the parent directory of all nodes. */

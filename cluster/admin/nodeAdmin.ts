@@ -11,7 +11,7 @@ import { HttpError } from "../../rpc/http/httpError.js";
 import { createCallErrorLogger } from "../../rpc/throttledLog.js";
 import type { ProviderLoad, RpcProvider } from "../../rpc/rpcProvider.js";
 import type { ServerTlsOptions } from "../../rpc/tls/tlsOptions.js";
-import { nodeDefaults, type NodeOptions } from "../options.js";
+import { getAdminPort, nodeDefaults, type NodeOptions } from "../options.js";
 import type { ReplicaServer } from "../replicaServer.js";
 import type { AdminExtension } from "./extension.js";
 import type { Handler, PageAddress } from "./http/adminServer.js";
@@ -203,7 +203,7 @@ export async function resolveAdminAddress(
   };
   return {
     host,
-    port: adminPort < 0 ? nodePort + 1000 : adminPort,
+    port: getAdminPort(adminPort, nodePort),
     tls: isLoopback(host) ? undefined : tls,
   };
 }

@@ -128,6 +128,7 @@ testPage("README.md", async (page, { own }) => {
     .prints("kv get x");
   await own.retry(/npx mprpc-raft kv put [^`]*/.exec(page.text)![0]);
   await own.run(/npx .* kv get x.*/.exec(hints)![0]);
+  await own.retry(`curl -sf ${/Admin UI: (.*)/.exec(hints)![1]}`);
   await own.stop();
 
   const [server, clerk] = page.shell("dist/clerk/main.js").split("\n");
