@@ -86,8 +86,8 @@ export class Raft {
   readonly #config: RaftConfig;
   readonly #environment: RaftEnvironment;
   readonly #log: Logger;
-  /** Undefined unless the debug level is on, so that the lines about votes and batches cost nothing by default. */
-  readonly #debugLog: Logger | undefined;
+  /** Checked once, so that the lines about votes and batches cost nothing by default. */
+  readonly #isDebugEnabled: boolean;
   #loggedCommitIndex = 0;
   readonly #clock: CoreClock;
   readonly #peers = new Map<number, RaftPeer>();
@@ -122,7 +122,7 @@ export class Raft {
     this.options = { ...raftDefaults, ...config.options };
     this.#environment = config.environment ?? realEnvironment;
     this.#log = guardLogger(config.log);
-    if (this.#log.isLevelEnabled?.("debug") === true) this.#debugLog = this.#log;
+    this.#isDebugEnabled = this.#log.isLevelEnabled?.("debug") === true;
     const { minElectionTimeoutMs } = this.options;
     this.#clock = new CoreClock(this.#environment, minElectionTimeoutMs, () => this.#drain());
   }
@@ -650,7 +650,7 @@ export class Raft {
     this.#deliver(ready);
     for (const transfer of ready.snapshots) this.#transferSnapshot(transfer);
     for (const fetch of ready.fetches) this.#fetchEntries(fetch);
-    if (this.#debugLog !== undefined) this.#logBatches(ready);
+    if (this.#isDebugEnabled) this.#logBatches(ready);
     this.#save(ready);
     this.#feed.committed(ready.commitIndex);
     this.proposalLatency.committed(ready.commitIndex, this.#clock.nowMs);
@@ -770,10 +770,11 @@ export class Raft {
     }
     peer.RequestVote(request, (reply) => {
       if (!this.#isValidReply(to, reply)) return;
-      this.#debugLog?.debug(
-        { node: this.#me, peer: to, term: request.term, peerTerm: reply.term },
-        `${request.preVote ? "pre-vote" : "vote"} ${reply.voteGranted ? "granted" : "denied"}`,
-      );
+      if (this.#isDebugEnabled)
+        this.#log.debug(
+          { node: this.#me, peer: to, term: request.term, peerTerm: reply.term },
+          `${request.preVote ? "pre-vote" : "vote"} ${reply.voteGranted ? "granted" : "denied"}`,
+        );
       this.#input((core) => core.requestVoteReplied(to, request, reply));
     });
   }

@@ -20,6 +20,7 @@ import { getErr, v1, v2, TestServer, toText, type Outcome, type Write } from "./
 import { tempDir } from "../support/tempDir.js";
 import { appendEntries } from "../raft/core/harness.js";
 import { followingPeer, silentPeer, votingPeer } from "../support/raftPeers.js";
+import { captureWarnings } from "../support/warnings.js";
 
 /** Tests a single KvServer on a real data directory, called in-process. */
 
@@ -81,6 +82,17 @@ function putLetters(letter: string): Promise<Outcome> {
 }
 
 describe("KvServer", () => {
+  it("emits a process warning if it stops and has no onFailure", async () => {
+    await startAsLeader();
+    const warnings = captureWarnings();
+    vi.spyOn(server.kvServer.state, "apply").mockImplementation(() => {
+      throw new Error("a bug");
+    });
+    void putLetters("a");
+    await eventually("the warning", async () => warnings.length > 0);
+    expect(warnings).toEqual([expect.stringMatching(/state machine has stopped.*a bug/s)]);
+  });
+
   it.each([v1, v2])(
     "rejects a command that is too large for the log, protocol v$protocolVersion",
     async (origin) => {
