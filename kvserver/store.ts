@@ -171,8 +171,11 @@ export interface Store {
    */
   watch(request: WatchRequest, controller: MprpcController, options?: WatchOptions): StreamSource;
 
-  /** Calls `report` once all `watches` have sent their events up to the same, recent revision. */
-  requestWatchProgress(watches: Iterable<StreamSource>, report: (revision: number) => void): void;
+  /** Calls `report` once all `watches` have sent their events up to the same, recent revision. Returns a function that cancels this. */
+  requestWatchProgress(
+    watches: Iterable<StreamSource>,
+    report: (revision: number) => void,
+  ): () => void;
 
   /** Renews leases. The reply is `KeepAliveReply.ttlMs`. */
   keepAlive(

@@ -278,8 +278,11 @@ export class ReplicatedStore implements Store {
     return watches.watch(request, controller, this.#watchAccess, watchOptions);
   }
 
-  requestWatchProgress(watches: Iterable<StreamSource>, report: (revision: number) => void): void {
-    this.#config.watches.requestProgress(watches, report);
+  requestWatchProgress(
+    watches: Iterable<StreamSource>,
+    report: (revision: number) => void,
+  ): () => void {
+    return this.#config.watches.requestProgress(watches, report);
   }
 
   keepAlive(

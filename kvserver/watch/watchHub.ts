@@ -159,10 +159,12 @@ export class WatchHub implements WatcherOwner {
   /**
    * Calls `report` once all `watches` have sent their events up to the same revision, which is at least the current one,
    * and none beyond it. The collection may change in the meantime. Requests for the same collection are merged.
+   * @returns a function that cancels the request.
    */
-  requestProgress(watches: Iterable<StreamSource>, report: (revision: number) => void): void {
+  requestProgress(watches: Iterable<StreamSource>, report: (revision: number) => void): () => void {
     this.#progressRequests.set(watches, { due: this.#data.revision, report });
     this.#scheduleBroadcast();
+    return () => this.#progressRequests.delete(watches);
   }
 
   /** Called after log entries are applied or a snapshot is installed. */

@@ -65,6 +65,7 @@ export class WatchStream implements StreamSource {
   #creating: StreamSource | null = null;
   #output: StreamOutput | null = null;
   #resumeReading: () => void = () => {};
+  #cancelProgress: () => void = () => {};
   #nextId = 0n;
   #hasEnded = false;
 
@@ -93,6 +94,7 @@ export class WatchStream implements StreamSource {
 
   onStopped(): void {
     this.#hasEnded = true;
+    this.#cancelProgress();
     const watches = [...this.#watches.values()];
     this.#watches.clear();
     for (const watch of watches) watch.onStopped();
@@ -112,8 +114,9 @@ export class WatchStream implements StreamSource {
       if (create_request) this.#create(create_request);
       else if (cancel_request) this.#cancel(cancel_request.watch_id);
       else if (progress_request)
-        this.#backend.store.requestWatchProgress(this.#allWatches, (revision) =>
-          this.#respond({ watch_id: noWatch }, revision),
+        this.#cancelProgress = this.#backend.store.requestWatchProgress(
+          this.#allWatches,
+          (revision) => this.#respond({ watch_id: noWatch }, revision),
         );
       while (this.#isBusy) await new Promise<void>((resolve) => (this.#resumeReading = resolve));
     }

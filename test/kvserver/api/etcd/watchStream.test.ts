@@ -12,19 +12,20 @@ import { MprpcController } from "../../../../rpc/mprpcController.js";
 import { encode } from "../../../support/encoding.js";
 import { WatchedNode } from "../../watch/watchedNode.js";
 import { comparable } from "./caller.js";
+import { collectGarbage } from "../../../support/memory.js";
 
 const codec = wrapMethod(WatchMethods.Watch).response;
 
 /** An etcd watch stream on a node without Raft. */
 class Client {
-  readonly node = new WatchedNode();
+  readonly node: WatchedNode;
   ready = true;
   readonly #requests = new PassThrough({ objectMode: true });
   readonly #received: unknown[] = [];
   readonly #stream: WatchStream;
 
-  constructor() {
-    const { node } = this;
+  constructor(node = new WatchedNode()) {
+    this.node = node;
     const backend: WatchBackend = {
       header: (at?: number) => ({ revision: BigInt(at ?? node.data.revision) }),
       writeHeader: (writer, at) =>
@@ -59,6 +60,11 @@ class Client {
   }
 
   end(): void {}
+
+  close(): void {
+    this.#requests.end();
+    this.#stream.onStopped();
+  }
 }
 
 const key = Buffer.from("key");
@@ -72,6 +78,22 @@ test("a slow client gets its progress notification as soon as it resumes reading
   await client.request({ progress_request: {} });
   client.node.run();
   expect(client.read()).toEqual([created(1), progress(1)]);
+});
+
+test("a node that is loading does not retain the closed streams that have asked for progress", async () => {
+  const node = new WatchedNode();
+  const finish = node.beginSnapshot();
+  const clients: WeakRef<Client>[] = [];
+  for (let i = 0; i < 20; i++) {
+    const client = new Client(node);
+    await client.request({ progress_request: {} });
+    client.close();
+    clients.push(new WeakRef(client));
+  }
+  await new Promise(setImmediate);
+  collectGarbage();
+  expect(clients.filter((it) => it.deref()).length).toBeLessThan(5);
+  finish(() => {});
 });
 
 test("a progress response follows the events that it covers", async () => {
