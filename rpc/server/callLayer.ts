@@ -2,11 +2,10 @@ import type { MprpcController } from "../mprpcController.js";
 import type { RpcError } from "../status.js";
 
 const layerKey = Symbol("layer");
-type LayerController = MprpcController & { readonly [layerKey]?: CallLayer };
 
-/** Returns the call's own controller, given that of any of its layers. */
-export function getSharedController(controller: LayerController): MprpcController {
-  return controller[layerKey]?.shared ?? controller;
+/** Returns the layer that was given `controller`, or undefined for a call's own controller. */
+export function getLayer(controller: MprpcController): CallLayer | undefined {
+  return Reflect.get(controller, layerKey) as CallLayer | undefined;
 }
 
 /**
@@ -18,13 +17,14 @@ export class CallLayer implements ProxyHandler<MprpcController> {
   /** The proxy that the layer's code receives. */
   readonly controller: MprpcController;
   readonly outer: CallLayer | undefined;
+  /** The call's own controller, which holds the state. */
   readonly shared: MprpcController;
   #failure: RpcError | undefined;
 
   /** @param controller is that of the next outer layer, or the call's own for the outermost. */
-  constructor(controller: LayerController) {
-    this.outer = controller[layerKey];
-    this.shared = getSharedController(controller);
+  constructor(controller: MprpcController) {
+    this.outer = getLayer(controller);
+    this.shared = this.outer?.shared ?? controller;
     this.controller = new Proxy(this.shared, this);
   }
 
@@ -33,14 +33,19 @@ export class CallLayer implements ProxyHandler<MprpcController> {
     return this.outer?.failure ?? this.#failure;
   }
 
+  /** The failure of a call that has been canceled, such as an expired deadline. */
+  get cancellation(): RpcError | undefined {
+    return this.shared.isCanceled() && this.shared.failed() ? this.shared.error() : undefined;
+  }
+
   throwIfFailed(): void {
     if (this.failure !== undefined) throw this.failure;
   }
 
-  /** Clears the failure of an inner layer or of an earlier attempt. Throws any other, such as an expired deadline. */
+  /** Clears the failure of an inner layer or of an earlier attempt. Throws any other. */
   recover(): void {
     this.throwIfFailed();
-    if (this.shared.isCanceled() && this.shared.failed()) throw this.shared.error();
+    if (this.cancellation !== undefined) throw this.cancellation;
     this.shared.clearFailure();
   }
 

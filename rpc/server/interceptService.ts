@@ -19,7 +19,7 @@ import {
   onIterationEnd,
   toAsyncIterable,
 } from "../streamSource.js";
-import { CallLayer, getSharedController } from "./callLayer.js";
+import { CallLayer, getLayer } from "./callLayer.js";
 
 type CopyReply = (codec: Codec<unknown>, reply: unknown) => unknown;
 
@@ -80,7 +80,7 @@ function guardMessages(
         else gate?.throwIfFailed();
         return result;
       } catch (thrown) {
-        if (layer.failure !== undefined) await iterator.return?.();
+        if (layer.failure !== undefined) ignoreRejection(iterator.return?.());
         throw layer.failure ?? thrown;
       }
     };
@@ -89,7 +89,7 @@ function guardMessages(
   return { [Symbol.asyncIterator]: open };
 }
 
-class InterceptedService implements RpcService {
+export class InterceptedService implements RpcService {
   readonly descriptor: ServiceDescriptor;
   readonly authenticates: boolean;
   readonly maxRequestBytesInFlight: number;
@@ -146,7 +146,7 @@ function interceptStreams(
     const open = (): AsyncIterator<unknown> => (iterator = messages[Symbol.asyncIterator]());
     // The call has ended, so an error cannot be reported.
     ends
-      .get(getSharedController(controller))
+      .get(getLayer(controller)!.shared)
       ?.then(() => (iterator === undefined ? open().return?.() : undefined))
       .catch(() => {});
     return { kind: "server_stream", messages: { [Symbol.asyncIterator]: open } };
@@ -154,7 +154,7 @@ function interceptStreams(
   const stream = chainStreamInterceptors(interceptors, guardLayer(handler, { failsAtEnd: true }));
   return async (method, controller, request) => {
     let end!: () => void;
-    ends.set(getSharedController(controller), new Promise((resolve) => (end = resolve)));
+    ends.set(getLayer(controller)?.shared ?? controller, new Promise((resolve) => (end = resolve)));
     try {
       return onIterationEnd(streamMessages(await stream({ method, controller, request })), end);
     } catch (thrown) {
@@ -172,7 +172,9 @@ function runHandler(
   return new Promise((resolve, reject) => {
     try {
       service.callMethod(method, controller, request, (message) => {
-        if (controller.failed()) reject(controller.error());
+        // `controller.failed()` alone may be due to another attempt.
+        const { failure, cancellation } = getLayer(controller)!;
+        if (failure ?? cancellation) reject(failure ?? cancellation);
         else resolve({ kind: "unary", message: copyReply(method.response, message) });
       });
     } catch (thrown) {

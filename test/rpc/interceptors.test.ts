@@ -331,6 +331,8 @@ const retryingAll: Interceptor = (next) => async (call) => {
 const callingTwice: Interceptor = (next) => async (call) =>
   (await Promise.all([next(call), next(call)]))[0];
 
+const abandoningFirst: Interceptor = (next) => (call) => (void next(call), next(call));
+
 const denyingAfter: Interceptor = (next) => (call) =>
   next(call).finally(() => deny(call.controller));
 
@@ -458,6 +460,27 @@ describe("setFailed on a server", () => {
       return {};
     };
     await expect(get(channel, "k")).rejects.toMatchObject(isDenied);
+  });
+
+  test("in an abandoned attempt does not fail the next one", async () => {
+    const { feed, channel } = await startFeed({ interceptors: [abandoningFirst] });
+    feed.get = ({ Key }, controller) => {
+      if (feed.controllers.push(controller) === 1) return new Promise(() => {});
+      deny(feed.controllers[0]!);
+      return { Value: Key };
+    };
+    expect(text((await get(channel, "k")).Value)).toBe("k");
+  });
+
+  test("ends a stream whose handler never finishes closing", async () => {
+    const { feed, channel, revoke } = await startRevocable();
+    feed.watch = () => ({
+      [Symbol.asyncIterator]: () => ({
+        next: async () => (revoke(), { value: {} }),
+        return: () => new Promise(() => {}),
+      }),
+    });
+    expect(await collect(watch(channel))).toMatchObject({ values: [], error: isDenied });
   });
 
   test("is visible to every layer, like the rest of the controller's state", async () => {
