@@ -26,7 +26,8 @@ import {
   tooMuchMemory,
 } from "./serverErrors.js";
 import { inBackground } from "../../lib/background.js";
-import { clearTimeout, performance, setTimeout } from "../../lib/timers.js";
+import { clearTimeout, performance, setImmediate, setTimeout } from "../../lib/timers.js";
+import { InterceptedService } from "./interceptService.js";
 
 /** Maximum time that reading from a client stays paused while none of its calls completes. */
 export const parkedTimeoutMs = 5_000;
@@ -96,6 +97,7 @@ export class CallRunner {
   /** The newest entry of `#unsent`. */
   #lastUnsent: UnsentReply | null = null;
   #lastDeferred: DeferredReply | null = null;
+  #hasInterceptors = false;
   /** Arrival time of the current chunk; 0 until a deadline needs it. */
   #now = 0;
 
@@ -211,6 +213,7 @@ export class CallRunner {
   /** Registers a new call. The owner must eventually `release` it. */
   add(call: ServerCall): void {
     this.#calls.add(call);
+    this.#hasInterceptors ||= call.offered.service instanceof InterceptedService;
     if (call.authError !== null) call.offered.unauthenticated.calls++;
     if (call.offered.streams) {
       this.#streams++;
@@ -331,8 +334,13 @@ export class CallRunner {
 
   /** Calls `callback` once the replies that are deferred now have been written or dropped. */
   afterReplies(callback: () => void): void {
-    if (this.#lastUnsent === null) callback();
-    else this.#lastUnsent.callbacks.push(callback);
+    const wait = (): void => {
+      if (this.#lastUnsent === null) callback();
+      else this.#lastUnsent.callbacks.push(callback);
+    };
+    // A reply that was just passed to `done` takes some microtasks to pass an interceptor, such as that of tracing.
+    if (this.#hasInterceptors) setImmediate(wait);
+    else wait();
   }
 
   /** Sends the replies deferred by output backpressure. */

@@ -3,10 +3,11 @@ import { describe, expect, it } from "vitest";
 import { MiB } from "../../../lib/bytes.js";
 import { RequestFramer } from "../../../rpc/frames/framing.js";
 import { GrpcServer } from "../../../rpc/grpc/index.js";
-import type { Codec, MethodDescriptor, RpcService } from "../../../rpc/index.js";
+import type { Codec, Interceptor, MethodDescriptor, RpcService } from "../../../rpc/index.js";
 import { ByteWriter } from "../../../rpc/byteWriter.js";
 import { framed, postTo } from "../grpc/support.js";
 import { closeLater, rawClient, serve, settled, until } from "../support.js";
+import { interceptService } from "../../../rpc/server/interceptService.js";
 
 /** The request is the reply's size in MiB. The reply is made of borrowed chunks. */
 const chunk = Buffer.alloc(MiB, 7);
@@ -23,7 +24,7 @@ const response: Codec<unknown> = {
 const get: MethodDescriptor = { serviceName: "Large", name: "Get", index: 0, request, response };
 const follow: MethodDescriptor = { ...get, name: "Follow", index: 1, kind: "server_stream" };
 
-async function start() {
+async function start(interceptors: Interceptor[] = []) {
   const calls = { done: 0, flushed: 0, maxAllocatedBytes: 0 };
   const service: RpcService = {
     descriptor: { name: "Large", fullName: "Large", methods: [get, follow] },
@@ -39,7 +40,10 @@ async function start() {
       for (;;) yield size;
     },
   };
-  const { provider, port, errors } = await serve([service], { maxReplyBytes: 256 * MiB });
+  const { provider, port, errors } = await serve(
+    [interceptService(service, interceptors, (_, reply) => reply)],
+    { maxReplyBytes: 256 * MiB },
+  );
   const server = new GrpcServer(provider);
   const address = await server.listen("127.0.0.1", 0);
   closeLater(() => server.close(0));
@@ -71,6 +75,16 @@ describe("a large gRPC reply", () => {
     expect(await countBytes(stream)).toBe(64 * MiB + 5);
     expect(calls.flushed).toBe(1);
     expect(errors).toEqual([]);
+  });
+
+  it("is not flushed before it has passed an interceptor, such as that of tracing", async () => {
+    const { calls, call } = await start([(next) => next]);
+    const stream = call("Get", 64);
+    await new Promise((resolve) => stream.once("response", resolve));
+    await settled();
+    expect(calls.flushed).toBe(0);
+    await countBytes(stream);
+    await until(() => calls.flushed === 1, "the callback");
   });
 
   it("does not block the other calls on its connection", async () => {
