@@ -1,3 +1,4 @@
+import { asError } from "../../lib/errors.js";
 import type { MprpcController } from "../mprpcController.js";
 import type { RpcError } from "../status.js";
 
@@ -19,7 +20,7 @@ export class CallLayer implements ProxyHandler<MprpcController> {
   readonly outer: CallLayer | undefined;
   /** The call's own controller, which holds the state. */
   readonly shared: MprpcController;
-  #failure: RpcError | undefined;
+  #failure: unknown;
 
   /** @param controller is that of the next outer layer, or the call's own for the outermost. */
   constructor(controller: MprpcController) {
@@ -29,13 +30,19 @@ export class CallLayer implements ProxyHandler<MprpcController> {
   }
 
   /** The failure of the outermost layer that has one, up to this layer. */
-  get failure(): RpcError | undefined {
+  get failure(): unknown {
     return this.outer?.failure ?? this.#failure;
   }
 
   /** The failure of a call that has been canceled, such as an expired deadline. */
   get cancellation(): RpcError | undefined {
     return this.shared.isCanceled() && this.shared.failed() ? this.shared.error() : undefined;
+  }
+
+  /** Records an exception, so that an inner layer that is still running cannot clear it. Returns `failure`. */
+  fail(thrown: unknown): unknown {
+    this.#failure ??= thrown ?? asError(thrown);
+    return this.failure;
   }
 
   throwIfFailed(): void {

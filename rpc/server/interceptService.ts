@@ -33,8 +33,19 @@ export function interceptService(
   copyReply: CopyReply = copyMessage,
 ): RpcService {
   if (interceptors.length === 0) return service;
-  const guarded = interceptors.map((each) => (next: CallNext) => guardLayer(each(next)));
+  const guarded = interceptors.map(
+    (each) => (next: CallNext) => guardLayer(each(markHandled(next))),
+  );
   return new InterceptedService(service, guarded, copyReply);
+}
+
+/** An interceptor may deny a call without awaiting `next`, which then rejects. That must not end the process. */
+function markHandled(next: CallNext): CallNext {
+  return (call) => {
+    const reply = next(call);
+    ignoreRejection(reply);
+    return reply;
+  };
 }
 
 /**
@@ -57,7 +68,7 @@ function guardLayer(run: CallNext, { failsAtEnd = false } = {}): CallNext {
       return { ...reply, messages };
     } catch (thrown) {
       if (messages !== undefined) ignoreRejection(iterate(messages).return?.());
-      throw layer.failure ?? thrown;
+      throw layer.fail(thrown);
     }
   };
 }
@@ -81,7 +92,7 @@ function guardMessages(
         return result;
       } catch (thrown) {
         if (layer.failure !== undefined) ignoreRejection(iterator.return?.());
-        throw layer.failure ?? thrown;
+        throw layer.fail(thrown);
       }
     };
     return createIterator(next, () => iterator.return?.());

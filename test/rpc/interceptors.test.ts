@@ -472,6 +472,26 @@ describe("setFailed on a server", () => {
     expect(text((await get(channel, "k")).Value)).toBe("k");
   });
 
+  // Vitest also fails if the abandoned promise becomes an unhandled rejection, which would end a server's process.
+  test.each<[string, CallNext]>([
+    ["setFailed", async ({ controller }) => (deny(controller), instead)],
+    ["a throw", () => Promise.reject(denied)],
+  ])("outlasts a handler that was abandoned by %s", async (_, refuse) => {
+    const abandoning: Interceptor = (next) => (call) => (void next(call), refuse(call));
+    const { feed, channel } = await startFeed({ interceptors: [abandoning, retryingAll] });
+    const gate = deferred();
+    feed.get = (_request, controller) => {
+      feed.controllers.push(controller);
+      return gate.promise.then(() => ({}));
+    };
+    await expect(get(channel, "k")).rejects.toMatchObject({ code: "PERMISSION_DENIED" });
+    expect(await collect(watch(channel))).toMatchObject({ error: { code: "PERMISSION_DENIED" } });
+    gate.resolve();
+    await settled();
+    // A reply that waits for a slow client takes its status from the controller this late.
+    expect(feed.controllers.map(({ status }) => status)).toEqual([denied.status, denied.status]);
+  });
+
   test("ends a stream whose handler never finishes closing", async () => {
     const { feed, channel, revoke } = await startRevocable();
     feed.watch = () => ({
