@@ -476,8 +476,8 @@ describe("setFailed on a server", () => {
   test.each<[string, CallNext]>([
     ["setFailed", async ({ controller }) => (deny(controller), instead)],
     ["a throw", () => Promise.reject(denied)],
-  ])("outlasts a handler that was abandoned by %s", async (_, refuse) => {
-    const abandoning: Interceptor = (next) => (call) => (void next(call), refuse(call));
+  ])("outlasts a handler that was abandoned by %s", async (_, reject) => {
+    const abandoning: Interceptor = (next) => (call) => (void next(call), reject(call));
     const { feed, channel } = await startFeed({ interceptors: [abandoning, retryingAll] });
     const gate = deferred();
     feed.get = (_request, controller) => {
