@@ -37,6 +37,14 @@ export const clerkMutants: readonly Mutant[] = [
     to: "if (ttls[i]! > 0) this.#extend(lease, environment.now(), ttls[i]!);",
   },
   {
+    name: "update with a signal is batched",
+    breaks: "a canceled update is sent with the other updates of its batch",
+    layer,
+    file: "clerk/calls/updates.ts",
+    from: "if (options.signal === undefined) this.#join(",
+    to: "if (true) this.#join(",
+  },
+  {
     name: "lock acquired out of order",
     breaks: "a waiter acquires the lock when its predecessor cancels, although others are ahead",
     layer,
