@@ -1,7 +1,8 @@
 import { setTimeout as sleep } from "node:timers/promises";
-import { expect, test, vi } from "vitest";
+import { expect, onTestFinished, test, vi } from "vitest";
 import { z } from "zod";
 import { liveMap, register } from "../../../clerk/recipes/index.js";
+import { Wakeup } from "../../../clerk/recipes/task.js";
 import { eventually } from "../../support/eventually.js";
 import { collectErrors, connectFragile, startCluster } from "./support.js";
 
@@ -23,6 +24,27 @@ test("a map shows each transaction as a whole, and waits for any revision", asyn
   await expect(map.waitFor(1e9, { timeoutMs: 10 })).rejects.toMatchObject({ code: "TIMEOUT" });
   await map.stop();
   await expect(map.waitFor(1e9)).rejects.toMatchObject({ code: "CLOSED" });
+});
+
+test("a revision wakes only the callers that wait for it", async () => {
+  const clerk = (await startCluster()).clerk();
+  const { revision } = await clerk.put("key", "");
+  const map = await liveMap(clerk);
+  const wait = vi.spyOn(Wakeup.prototype, "wait");
+  onTestFinished(() => wait.mockRestore());
+  const canceling = new AbortController();
+  const canceled = map.waitFor(1e9, { signal: canceling.signal });
+  const unlimited = map.waitFor(1e9, { timeoutMs: Infinity }).catch((error: unknown) => error);
+  // Two callers per revision, and the latest revision first.
+  const pairs = Array.from({ length: 50 }, (_, i) => revision + 50 - i).map((awaited) =>
+    Promise.all([map.waitFor(awaited), map.waitFor(awaited)]),
+  );
+  for (const pair of pairs.toReversed()) await Promise.all([clerk.put("key", ""), pair]);
+  canceling.abort();
+  await expect(canceled).rejects.toMatchObject({ code: "CANCELLED" });
+  await map.stop();
+  expect(await unlimited).toMatchObject({ code: "CLOSED" });
+  expect(wait.mock.calls.length).toBe(2 * pairs.length + 2);
 });
 
 test("a map keeps its contents during an outage, and then reports the differences", async () => {
