@@ -24,17 +24,31 @@ interface Workload {
   readonly name: string;
   readonly operation: Operation;
   readonly at: "leader" | "follower" | "all";
-  /** Per application. */
+  /** In all selected applications together. */
   readonly inFlight: number;
 }
 
 const workloads: readonly Workload[] = [
-  { name: "Put, 64 in flight per process", operation: "put", at: "all", inFlight: 64 },
-  { name: "Get, 64 in flight per process", operation: "get", at: "all", inFlight: 64 },
+  {
+    name: "Put, 64 in flight per process",
+    operation: "put",
+    at: "all",
+    inFlight: 64 * clusterSize,
+  },
+  {
+    name: "Get, 64 in flight per process",
+    operation: "get",
+    at: "all",
+    inFlight: 64 * clusterSize,
+  },
   { name: "Put, one at a time", operation: "put", at: "follower", inFlight: 1 },
   { name: "Get, one at a time", operation: "get", at: "follower", inFlight: 1 },
   { name: "Lock and unlock, one at a time", operation: "lock", at: "follower", inFlight: 1 },
-  { name: "Handoff among 15 contenders", operation: "handoff", at: "all", inFlight: 5 },
+  { name: "Guarded debit of one key, 15 callers", operation: "debit", at: "all", inFlight: 15 },
+];
+const handoffWorkloads: readonly Workload[] = [
+  { name: "Handoff among 15 contenders", operation: "handoff", at: "all", inFlight: 15 },
+  { name: "Handoff among 1,000 contenders", operation: "handoff", at: "all", inFlight: 1_000 },
 ];
 const latencyWorkloads = (["follower", "leader"] as const).flatMap((at): Workload[] => [
   { name: `Put, at the ${at}`, operation: "put", at, inFlight: 1 },
@@ -42,6 +56,8 @@ const latencyWorkloads = (["follower", "leader"] as const).flatMap((at): Workloa
   { name: `Lock and unlock, at the ${at}`, operation: "lock", at, inFlight: 1 },
 ]);
 const durationMs = 1_500;
+/** A run ends by draining the lock's queue. In a short run, few handoffs would happen while the queue is full. */
+const handoffDurationMs = 10_000;
 /** V8 needs several seconds to optimize six threads on a small machine. */
 const warmUpMs = 6_000;
 /** Long enough to dwarf the CPU time and the syncs. */
@@ -61,7 +77,7 @@ async function startTarget(connections: Connection[], servers: number[]): Promis
   return { name: connections[0]!.client, applications, pids };
 }
 
-async function startEmbedded(route: RouteToPeer = async (port) => port): Promise<Target> {
+export async function startEmbedded(route: RouteToPeer = async (port) => port): Promise<Target> {
   const dir = await mkdtemp(path.join(tmpdir(), "embedded-"));
   const ports = await freePorts(clusterSize);
   const peers = (await Promise.all(ports.map(route))).map((port) => `${host}:${port}`);
@@ -132,7 +148,10 @@ async function run(
   const selected = await select(target, at);
   const cpuMsBefore = readCpuMs(target.pids);
   const reports = await Promise.all(
-    selected.map((child) => ask<Report>(child, { operation, inFlight, durationMs: ms })),
+    selected.map((child, i) => {
+      const share = Math.floor((inFlight + i) / selected.length);
+      return ask<Report>(child, { operation, inFlight: share, durationMs: ms });
+    }),
   );
   const calls = reports.reduce((sum, report) => sum + report.calls, 0);
   return {
@@ -142,21 +161,44 @@ async function run(
   };
 }
 
+/** Alternates between the numbers of contenders, so that warm-up and drift affect both alike. */
+export async function measureHandoffs(
+  target: Target,
+  rounds: number,
+  scale: number,
+): Promise<Row[]> {
+  await run(target, handoffWorkloads[0]!, warmUpMs * scale);
+  const { samples } = await measureRounds(
+    "Handoffs",
+    handoffWorkloads,
+    rounds,
+    async (workload) => {
+      await waitUntilIdle([target]);
+      return run(target, workload, handoffDurationMs * scale);
+    },
+  );
+  return handoffWorkloads.map(({ name }) => ({ name, samples: { [target.name]: samples[name]! } }));
+}
+
 export async function measure({ rounds, scale }: Plan): Promise<Row[]> {
   const rows: Row[] = [];
   const all = [await startEmbedded(), await startEtcd3(), await startIoredis()];
   for (const workload of workloads) {
-    // The locks of the other clients can't wait.
-    const targets = workload.operation === "handoff" ? all.slice(0, 1) : all;
-    const warmUp: Workload = { ...workload, at: "all", inFlight: Math.max(workload.inFlight, 2) };
-    for (const target of targets) await run(target, warmUp, warmUpMs * scale);
+    const warmUp: Workload = {
+      ...workload,
+      at: "all",
+      inFlight: Math.max(workload.inFlight, 2 * clusterSize),
+    };
+    for (const target of all) await run(target, warmUp, warmUpMs * scale);
     rows.push(
-      await measureRounds(workload.name, targets, rounds, async (target) => {
+      await measureRounds(workload.name, all, rounds, async (target) => {
         await waitUntilIdle(all);
         return run(target, workload, durationMs * scale);
       }),
     );
   }
+  // The locks of the other clients can't wait.
+  rows.push(...(await measureHandoffs(all[0]!, rounds, scale)));
   const distant = [await startEmbedded(startSlowLink), await startEtcd3(startSlowLink)];
   for (const workload of latencyWorkloads)
     rows.push(
