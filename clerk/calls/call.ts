@@ -27,7 +27,7 @@ export const callOptionNames: OptionNames<CallOptions> = { timeoutMs: true, sign
 export interface Request<Reply extends NodeReply = NodeReply> {
   /** For error messages, such as "put". */
   readonly name: string;
-  /** For error messages: the first key of the request. */
+  /** For error messages: the key that the request is about. */
   readonly key?: Uint8Array | undefined;
   /** Size of all keys and values. */
   readonly bytes: number;
