@@ -50,6 +50,8 @@ class Reader {
         key: parseBytes(expectString(field), {}),
         token: relation as number,
       });
+    if (field === "value" && typeof operand === "number")
+      throw wrong(operand, 'a string: compare integers with the field "number"');
     const isBytes = field === "value" || field === "lease";
     const notation = field === "lease" ? { hex: true } : this.#notation;
     const compared = isBytes ? parseBytes(expectString(operand), notation) : operand;

@@ -220,7 +220,7 @@ describe("a transaction", () => {
       const steps = clerk.transaction();
       const wrong: (() => unknown)[] = [
         () => steps.compare("a", "size" as "version", "=", 1),
-        () => steps.compare("a", "version", ">=" as never, 1),
+        () => steps.compare("a", "version", "<>" as never, 1),
         () => steps.compare("a", "version", "=", -1),
         () => steps.otherwise((others) => others.check("a", null)),
         () => steps.put(1 as never, "a"),

@@ -161,6 +161,20 @@ describe("txn", () => {
     expect(JSON.parse(again.out)).toMatchObject({ ok: false, reads: [[{ key: "txn/a" }], null] });
   });
 
+  it("guards a debit", async () => {
+    const guard = [
+      ["seats", "number", ">=", 9],
+      ["seats", "version", "<=", 2],
+    ];
+    const debit = JSON.stringify({ if: guard, do: [["add", "seats", -9]] });
+    await clerk.put("seats", "10");
+    for (const code of [0, 1]) expect(await kv(["txn"], debit)).toMatchObject({ code });
+    expect(await clerk.get("seats")).toBe("1");
+    await clerk.put("seats", "none");
+    for (const json of [debit, JSON.stringify({ if: guard })])
+      expect((await kv(["txn"], json)).err).toContain("not a safe integer");
+  });
+
   it("does not report the transaction as unapplied if only the output failed", async () => {
     await clerk.put("txn/bytes", Uint8Array.of(0xff));
     const steps = [
@@ -181,6 +195,7 @@ describe("txn", () => {
     ['{"do": [["put", "a", "1", {"ttl": 5}]]}', /{"ttl":5} is not an object with ttlMs/],
     ['{"do": [["delete", "a", "b"]]}', /is not a step/],
     ['{"do": [["move", "a", "b"]]}', /is not a step/],
+    ['{"if": [["a", "value", ">", 100]]}', /with the field "number"/],
     ['{"if": [["a", "value"]]}', /is not a condition/],
   ])("rejects %s", async (json, message) => {
     const ran = await kv(["txn"], json);

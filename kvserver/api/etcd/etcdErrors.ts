@@ -64,7 +64,8 @@ const errors = {
   transferTimeout: [RpcStatus.UNKNOWN, "request timed out, leader transfer took too long"],
   invalidToken: [RpcStatus.UNAUTHENTICATED, "invalid auth token"],
 
-  // etcd has no such limits.
+  // etcd has no such errors.
+  invalidCompare: [RpcStatus.INVALID_ARGUMENT, "unknown compare result or target"],
   tooManyKeys: [
     RpcStatus.RESOURCE_EXHAUSTED,
     "request visits too many keys: use smaller ranges, or raise maxKeysPerRequest",

@@ -127,8 +127,8 @@ export function toTxn(request: pb.TxnRequest): { txn: Txn; stale: boolean } {
 
 function toCompare(compare: pb.Compare): Compare {
   const { key, end } = toRange(requireKey(compare.key), compare.range_end);
-  // The store rejects an unknown relation or target.
-  const relation = relations[compare.result] ?? compare.result;
+  const relation = relations[compare.result];
+  if (relation === undefined) throw etcdError("invalidCompare");
   const create = (target: Target, number?: bigint | null, value = noBytes): Compare => {
     return { key, end, target, relation, number: toNumber(number ?? 0n), value };
   };
@@ -144,7 +144,7 @@ function toCompare(compare: pb.Compare): Compare {
     case CompareTarget.LEASE:
       return create(Target.lease, 0n, toLeaseId(compare.lease ?? 0n));
     default:
-      return create(compare.target);
+      throw etcdError("invalidCompare");
   }
 }
 

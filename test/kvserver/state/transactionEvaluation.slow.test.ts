@@ -64,7 +64,7 @@ const compare = inRange(
   fc.record({
     target: fc.constantFrom(...Object.values(Target)),
     relation: fc.constantFrom(...Object.values(Relation)),
-    number: fc.nat(6),
+    number: fc.integer({ min: -1, max: 6 }),
     value: fc.oneof(value, lease),
   }),
 );

@@ -8,6 +8,7 @@ const works = [
   "transaction",
   "swap",
   "add",
+  "guarded add",
   "delete",
   "delete range",
   "expire",
@@ -56,6 +57,8 @@ export class StoreWork {
         return this.#swap();
       case "add":
         return void (await clerk.add(`number${prng.int(1, 2)}`, prng.int(-3, 5)));
+      case "guarded add":
+        return this.#addWithinBounds();
       case "delete":
         return void (await clerk.delete(this.#key()));
       case "delete range":
@@ -116,6 +119,15 @@ export class StoreWork {
     }
     if (prng.chance(0.5)) transaction.readRange({ prefix: "t" });
     await transaction.otherwise((others) => others.read(this.#key())).commit();
+  }
+
+  /** Debits a counter unless it would fall below 0, or credits it unless it would exceed 20. */
+  async #addWithinBounds(): Promise<void> {
+    const [key, amount] = [`number${this.#prng.int(1, 2)}`, this.#prng.int(-12, 12)];
+    const transaction = this.#clerk.transaction();
+    if (amount < 0) transaction.compare(key, "number", ">=", -amount);
+    else transaction.compare(key, "number", "<=", 20 - amount);
+    await transaction.add(key, amount).read(key).commit();
   }
 
   /** Updates two keys if the first is unchanged since it was read. */

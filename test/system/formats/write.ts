@@ -102,6 +102,13 @@ async function writeRound(cluster: InProcessCluster, clerk: Clerk, round: string
       { key: text, target: Target.createRevision, relation: Relation.greater, number: 1 },
       { key: text, target: Target.modRevision, relation: Relation.notEqual, number: 0 },
       { key: key("leased"), target: Target.lease, relation: Relation.equal, value: lease },
+      { key: key("counter"), target: Target.number, relation: Relation.lessOrEqual, number: -42 },
+      {
+        key: key("counter"),
+        target: Target.number,
+        relation: Relation.greaterOrEqual,
+        number: -50,
+      },
     ],
     operations: [
       { ...put("leased", "2"), keepLease: true, mustExist: true, previous: true },

@@ -8,6 +8,7 @@ import {
   LockDescriptor,
   MaintenanceDescriptor,
 } from "../../../../kvserver/api/etcd/gen/services.js";
+import { Relation, Target } from "../../../../proto/keyValue.js";
 import { RpcStatus } from "../../../../rpc/status.js";
 import { HealthDescriptor } from "../../../../rpc/services/gen/services.js";
 import type { Caller, Outcome } from "./caller.js";
@@ -30,6 +31,18 @@ test("LeaseLeases lists the leases that exist, including those of Clerks", async
   await call(LeaseDescriptor, "LeaseRevoke", { ID: 1n });
   const response = await call(LeaseDescriptor, "LeaseLeases", {});
   expect(response).toHaveProperty("reply.leases", [{ ID: expect.any(Number) }, { ID: 2 }]);
+});
+
+test.each<object>([
+  { target: Target.number },
+  { result: Relation.lessOrEqual },
+  { result: Relation.greaterOrEqual },
+])("Txn rejects the comparison %j, which only the native API has", async (fields) => {
+  const txn = { compare: [{ key: Buffer.from("n"), ...fields }] };
+  for (const request of [txn, { failure: [{ request_txn: txn }] }])
+    expect(await call(KVDescriptor, "Txn", request)).toMatchObject({
+      status: RpcStatus.INVALID_ARGUMENT,
+    });
 });
 
 test("the gRPC health service reports that the node is serving", async () => {

@@ -74,7 +74,8 @@ export function applyTransaction(
   };
 
   function runBranch({ compares, operations, otherwise }: Steps): ExpectedResult | Outcome {
-    const succeeded = compares.every((compare) => isTrue(compare, before));
+    const succeeded = allHold(compares, before);
+    if (succeeded === null) return Outcome.notANumber;
     const results: ExpectedResult[] = [];
     for (const operation of succeeded ? operations : otherwise) {
       const result = context.findRejection?.(operation) ?? run(operation);
@@ -127,10 +128,22 @@ function hasResult({ read, txn, kind, previous }: KvOperation): boolean {
 
 // --- comparing
 
-function isTrue(compare: Compare, state: State): boolean {
-  const items = findItems(state, compare);
-  const holds = (item?: Item): boolean => holdsFor(compare, item);
-  return items.length === 0 ? holds() : items.every(holds);
+/** Returns null if a "number" comparison finds no integer before any comparison is false. */
+function allHold(compares: readonly Compare[], state: State): boolean | null {
+  for (const compare of compares) {
+    const items = findItems(state, compare);
+    for (const item of items.length === 0 ? [undefined] : items) {
+      if (compare.target === Target.number && Number.isNaN(toInteger(item))) return null;
+      if (!holdsFor(compare, item)) return false;
+    }
+  }
+  return true;
+}
+
+function toInteger(item?: Pick<Item, "value">): number {
+  const text = item === undefined ? "0" : toLatin1(item.value);
+  const number = Number(text);
+  return String(number) === text && Number.isSafeInteger(number) ? number : NaN;
 }
 
 /** A missing item means that the key does not exist. */
@@ -145,12 +158,15 @@ export function holdsFor(
     [Target.createRevision]: () => (item?.createRevision ?? 0) - number,
     [Target.modRevision]: () => (item?.modRevision ?? 0) - number,
     [Target.lease]: () => Buffer.compare(item?.lease ?? noBytes, value),
+    [Target.number]: () => toInteger(item) - number,
   }[target]();
   return {
     [Relation.equal]: order === 0,
     [Relation.notEqual]: order !== 0,
     [Relation.less]: order < 0,
     [Relation.greater]: order > 0,
+    [Relation.lessOrEqual]: order <= 0,
+    [Relation.greaterOrEqual]: order >= 0,
   }[relation];
 }
 
@@ -173,9 +189,8 @@ function write(operation: KvOperation, state: Map<string, Item>, revision: numbe
       return null;
     }
     case OperationKind.add: {
-      const text = old === undefined ? "0" : Buffer.from(old.value).toString("latin1");
-      const sum = Number(text) + number;
-      if (String(Number(text)) !== text || !Number.isSafeInteger(sum)) return Outcome.notANumber;
+      const sum = toInteger(old) + number;
+      if (!Number.isSafeInteger(sum)) return Outcome.notANumber;
       put(Buffer.from(String(sum)), old?.lease ?? null);
       return null;
     }
