@@ -85,6 +85,14 @@ export const dataMutants: readonly Mutant[] = [
     to: "setInt64(record, 32, ttlMs);",
   },
   {
+    name: "restored history loses its TTLs",
+    breaks: "after a restart, an old version of an expiring key looks permanent",
+    layer,
+    file: "kvserver/state/snapshotRecords.ts",
+    from: "hadTtl ? formerPrivateLease : 0",
+    to: "0",
+  },
+  {
     name: "TTL dropped before the upgrade",
     breaks: "a C++-compatible cluster accepts a put with a TTL and never expires the key",
     layer,
