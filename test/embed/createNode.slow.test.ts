@@ -1,7 +1,9 @@
 import { once } from "node:events";
 import { createServer } from "node:net";
 import path from "node:path";
+import { setTimeout as sleep } from "node:timers/promises";
 import { expect, onTestFinished, test } from "vitest";
+import { clerkDefaults } from "../../clerk/options.js";
 import {
   createNode,
   liveMap,
@@ -10,6 +12,8 @@ import {
   type EmbeddedNode,
   type StartNodeOptions,
 } from "../../embed/index.js";
+import { LocalRoute, openLocalChannel } from "../../embed/localClerk.js";
+import { LocalNode_Stub } from "../../proto/index.js";
 import { waitTimeoutMs } from "../support/eventually.js";
 import { listenOnLoopback } from "../support/listen.js";
 import { tempDir } from "../support/tempDir.js";
@@ -51,6 +55,23 @@ test.each(["owner", "attached", "client"])("early calls keep their order: %s", a
   const brief = create(options);
   await Promise.all([brief.clerk.append("k", "c"), brief.close()]);
   expect(await create(options).clerk.get("k")).toBe("abc");
+});
+
+test("the attempts that fail during a start don't make a later one fail", async () => {
+  const dataDir = tempDir();
+  await start({ dataDir });
+  const route = new LocalRoute(dataDir);
+  const channel = openLocalChannel(route);
+  onTestFinished(() => channel.close());
+  const stub = new LocalNode_Stub(channel);
+  route.isStarting = true;
+  for (let attempt = 0; attempt < 10; attempt++) {
+    channel.connectNow();
+    await expect(stub.Describe({})).rejects.toThrow("the node is starting");
+  }
+  route.isStarting = false;
+  await sleep(clerkDefaults.minBackoffMs);
+  expect(await stub.Describe({})).toMatchObject({ is_open: true });
 });
 
 function callEverything(node: EmbeddedNode) {
