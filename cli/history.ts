@@ -15,7 +15,7 @@ const flags = {
   "--max-age <time>": `how long a revision stays readable after it was replaced, in ms, s, m, h or d,
     such as 15m, or "unlimited" (initially 5m, or unlimited with etcdPort)`,
   "--max-bytes <size>": `size of the history, in bytes, KiB, MiB or GiB, such as 4GiB (initially 1GiB,
-    or 32MiB on embedded nodes). It gets less if the data leaves less of the storage quota`,
+    or 8MiB to 32MiB on embedded nodes). It gets less if the data leaves less of the storage quota`,
   ...clusterFlags,
 } as const;
 
