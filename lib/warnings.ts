@@ -1,6 +1,6 @@
 /** Process warnings, which report what the application has no listener or log for. */
 import { inspect } from "node:util";
-import { isError } from "./errors.js";
+import { getErrorMessage, isError } from "./errors.js";
 import { escapeControls } from "./escape.js";
 
 /** A wait without a deadline is reported once it has been failing for this long. An election or a restart is shorter. */
@@ -25,24 +25,23 @@ export function warnWithCause(error: Error): void {
  */
 export function summarize(thrown: unknown): string {
   const errors = new Set([thrown]);
-  for (const error of errors) {
-    if (!isError(error) || errors.size >= maxDescribedErrors) continue;
-    const { cause, errors: members } = error as AggregateError;
-    for (const each of [cause, members].flat()) if (each !== undefined) errors.add(each);
+  try {
+    for (const error of errors) {
+      if (!isError(error) || errors.size >= maxDescribedErrors) continue;
+      const { cause, errors: members } = error as AggregateError;
+      for (const each of [cause, members].flat()) if (each !== undefined) errors.add(each);
+    }
+    return [...errors].slice(0, maxDescribedErrors).map(describeError).join("\nCaused by: ");
+  } catch {
+    return getErrorMessage(thrown).slice(0, maxMessageLength); // A getter has thrown.
   }
-  return [...errors].slice(0, maxDescribedErrors).map(describeError).join("\nCaused by: ");
 }
 
 /** Shortens the message separately, so that a long one does not displace the file and line. */
 function describeError(error: unknown): string {
-  if (!isError(error)) return getMessage(error).slice(0, maxMessageLength);
+  if (!isError(error))
+    return (typeof error === "string" ? error : inspect(error)).slice(0, maxMessageLength);
   const frames = String(error.stack).match(/\n +at .*/g) ?? [];
-  const heading = `${error.name}: ${getMessage(error)}`;
+  const heading = `${error.name}: ${getErrorMessage(error)}`;
   return heading.slice(0, maxMessageLength) + frames.join("").slice(0, maxFramesLength);
-}
-
-/** `String` would yield "[object Object]" for most objects, and throw for one without a prototype. */
-export function getMessage(thrown: unknown): string {
-  const message = isError(thrown) ? thrown.message : thrown;
-  return typeof message === "string" ? message : inspect(message);
 }
