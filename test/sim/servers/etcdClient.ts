@@ -186,7 +186,7 @@ export class EtcdClient {
 }
 
 function toResponse(
-  { header }: { readonly header?: pb.ResponseHeader.$Properties | null },
+  { header }: { readonly header?: pb.ResponseHeader.$Properties | null | undefined },
   succeeded: boolean,
   responses: readonly pb.ResponseOp.$Properties[],
 ): StoreResponse {
