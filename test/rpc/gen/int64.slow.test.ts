@@ -1,6 +1,7 @@
 import fc from "fast-check";
 import protobuf from "protobufjs";
 import { beforeAll, describe, expect, test } from "vitest";
+import { formatValue } from "../../../lib/errors.js";
 import { RpcError } from "../../../rpc/index.js";
 import { getCodec, Protos } from "./support.js";
 import { encode } from "../../support/encoding.js";
@@ -78,17 +79,23 @@ describe.each(fields)("%s", (type) => {
     );
   });
 
-  test("rejects a value just out of range and reports its field path", () => {
+  test("rejects a value just out of range or of the wrong type, and reports its field path", () => {
     const [min, max] = rangeOf(type);
     const cases = [
-      [numbers, type === "int64" || signed.has(type) ? Number.MIN_SAFE_INTEGER - 1 : -1],
-      [numbers, 2 ** 53],
-      [numbers, 1n],
-      [bigints, min - 1n],
-      [bigints, max + 1n],
-      [bigints, 1],
+      [
+        numbers,
+        type === "int64" || signed.has(type) ? Number.MIN_SAFE_INTEGER - 1 : -1,
+        "is out of range",
+      ],
+      [numbers, 2 ** 53, "is out of range"],
+      [numbers, 1n, "is not a number"],
+      [numbers, "1", "is not a number"],
+      [bigints, min - 1n, "is out of range"],
+      [bigints, max + 1n, "is out of range"],
+      [bigints, 1, "is not a bigint"],
+      [bigints, "1", "is not a bigint"],
     ] as const;
-    for (const [services, bad] of cases) {
+    for (const [services, bad, fault] of cases) {
       const codec = getCodec(services, "Wide");
       const good = services === numbers ? 1 : 1n;
       for (const [message, path] of [
@@ -97,7 +104,9 @@ describe.each(fields)("%s", (type) => {
         [{ [`map_${type}`]: { 5: bad } }, `map_${type}["5"]`],
       ] as const) {
         expect(() => encode(codec, message)).toThrow(RpcError);
-        expect(() => encode(codec, message)).toThrow(`wide.Wide.${path}: ${bad} is out of range`);
+        expect(() => encode(codec, message)).toThrow(
+          `wide.Wide.${path}: ${formatValue(bad)} ${fault}`,
+        );
       }
     }
   });

@@ -287,9 +287,9 @@ describe.each([
       cwd: dir,
       timeout: waitTimeoutMs,
     });
-    const advice = suffix === "n" ? "; expected a bigint" : "";
+    const expected = suffix === "n" ? "a bigint" : "an integer";
     expect(stdout).toBe(
-      `42 a 1 5 [ '7' ]\ndemo.Text.count: 0.5 is out of range${advice} true\nr 2\nr 1\n`,
+      `42 a 1 5 [ '7' ]\ndemo.Text.count: 0.5 is not ${expected} true\nr 2\nr 1\n`,
     );
   });
 });
