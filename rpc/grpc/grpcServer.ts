@@ -63,7 +63,7 @@ export class GrpcServer {
 
   /**
    * Starts listening and resolves with the bound address. Port 0 selects a free port.
-   * @throws TypeError unless `host` is a host name or an IP address, and `port` is from 0 to 65535.
+   * @throws TypeError unless `host` is a host name or an IP address, and `port` is given.
    * @throws RpcError with UNAVAILABLE if the address is in use or not local.
    */
   async listen(host: string, port: number): Promise<Address> {

@@ -9,7 +9,7 @@ import { TlsAcceptor } from "../tls/tlsAcceptor.js";
 import type { ServerTlsOptions } from "../tls/tlsOptions.js";
 import type { SharedLimits } from "./admission.js";
 import type { ServerErrorContext } from "./serverErrors.js";
-import { parseHost, parsePort } from "../../lib/address.js";
+import { parseHost } from "../../lib/address.js";
 import { clearTimeout, setTimeout } from "../../lib/timers.js";
 
 /** Connections above `maxConnections` that may still authenticate as peers. The oldest is evicted first. */
@@ -123,10 +123,9 @@ export class Listener<C extends AcceptedConnection> {
    * @throws RpcError with UNAVAILABLE if the address is in use or not local, or if `close` is called first.
    */
   async listen(host: string, port: number): Promise<Address> {
-    const isPort = String(port) === "0" || parsePort(String(port)) !== null;
-    if (typeof host !== "string" || parseHost(host) !== host || !isPort)
+    if (typeof host !== "string" || parseHost(host) !== host || port === undefined)
       throw new TypeError(
-        'invalid address: pass a host and a port (0 to 65535) as two arguments, such as ("127.0.0.1", 7788), or ("0.0.0.0", 7788) for all interfaces',
+        'invalid address: pass a host and a port as two arguments, such as ("127.0.0.1", 7788), or ("0.0.0.0", 7788) for all interfaces',
       );
     if (this.#closing !== null) throw new Error("the server was closed");
     if (this.#port !== null) throw new Error("server is already listening");

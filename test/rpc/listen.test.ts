@@ -21,10 +21,12 @@ describe.each(["RpcProvider.run", "GrpcServer.listen"])("%s", (method) => {
     [7788],
     [7788, "127.0.0.1"],
     [{ host: "127.0.0.1", port: 7788 }],
-    ["127.0.0.1", Number.NaN],
-    ["127.0.0.1", 65_536],
   ])("says what to write instead of (%o, %o)", async (...args) => {
     await expect(listen(...args)).rejects.toThrow('such as ("127.0.0.1", 7788)');
+  });
+
+  test.each([Number.NaN, 65_536])("names the invalid port %d", async (port) => {
+    await expect(listen("127.0.0.1", port)).rejects.toThrow(`127.0.0.1:${port}`);
   });
 
   test("accepts a host name, and a port from an environment variable", async () => {
