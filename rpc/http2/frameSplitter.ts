@@ -45,7 +45,7 @@ export class FrameSplitter {
       at = end;
       end = this.#endOfFrame(chunk, at);
     }
-    if (at < chunk.length) this.#partial.append(chunk, at, chunk.length, 0);
+    if (at < chunk.length) this.#partial.append(chunk, at, chunk.length, end - at);
     return null;
   }
 
