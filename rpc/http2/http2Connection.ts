@@ -165,6 +165,8 @@ export class Http2Connection
   #read(chunk: Buffer): void {
     this.#unread = null;
     if (this.#closing) return;
+    // If this chunk completes a header block, the block must not count against its own request.
+    this.#owner.holdHeaders(0);
     try {
       this.#unread = this.#splitter.push(chunk, this.#canRead);
     } catch (error) {
@@ -172,6 +174,8 @@ export class Http2Connection
       const isTls = !this.#anyData && isTlsHello(chunk);
       this.#fail(isTls ? new Error("received a TLS handshake on a plaintext port") : error);
       return;
+    } finally {
+      this.#owner.holdHeaders(this.#streams.headerBytes);
     }
     this.#anyData = true;
     this.#sender.run();

@@ -14,6 +14,14 @@ export const http2Mutants: readonly Mutant[] = [
     to: "",
   },
   {
+    name: "incomplete headers not charged",
+    breaks: "unauthenticated clients exceed their memory limit with header blocks that never end",
+    layer,
+    file: "rpc/http2/http2Connection.ts",
+    from: "this.#owner.holdHeaders(this.#streams.headerBytes);",
+    to: "",
+  },
+  {
     name: "connection window ignored",
     breaks: "the server exceeds the client's connection window when it sends on several streams",
     layer,

@@ -140,6 +140,7 @@ const suites: Readonly<Record<Layer, Readonly<Record<SuiteName, readonly string[
     rules: [
       "test/rpc/grpc/streams.test.ts",
       "test/rpc/http2/floods.slow.test.ts",
+      "test/rpc/http2/headerMemory.test.ts",
       "test/rpc/http2/hpack.test.ts",
       "test/rpc/http2/http2.test.ts",
     ],
