@@ -1,4 +1,5 @@
 /** `mprpc-raft doctor`: diagnoses cluster problems and suggests fixes. */
+import { getDocsCommand } from "../lib/findings.js";
 import { getInternals, type Clerk, type ClerkSettings, type NodeStatus } from "../clerk/clerk.js";
 import type { Finding } from "../cluster/admin/apiTypes.js";
 import { diagnose, type Verdict } from "../cluster/admin/diagnosis/diagnosis.js";
@@ -99,8 +100,8 @@ function report({ clusterId, sentence, findings }: Verdict, nodes: readonly Node
   return [`${cluster}${sentence}\n`, ...findings.map(paragraph)].join("\n");
 }
 
-function paragraph({ severity, what, why, remedy }: Finding): string {
-  return `${severity}: ${what}\n${wrapped("Why: ", why)}${wrapped("Do:  ", remedy)}`;
+function paragraph({ id, severity, what, why, remedy }: Finding): string {
+  return `${severity}: ${what}\n${wrapped("Why: ", why)}${wrapped("Do:  ", remedy)}  See: ${getDocsCommand(id)}\n`;
 }
 
 /** Wraps `text` at 80 columns, with a hanging indent. */

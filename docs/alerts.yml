@@ -1,6 +1,7 @@
 # Prometheus alerting rules: add this file to rule_files. The metrics are described in "npx mprpc-raft docs operating metrics".
 # All nodes usually report the same `mprpc_finding` series, so `max` deduplicates them into one alert per problem.
-# The admin UI and "mprpc-raft doctor" show the cause and the remedy.
+# The admin UI and "mprpc-raft doctor" show the cause and the remedy. The runbook is guides/troubleshooting.md, which
+# has an entry for each finding: "npx mprpc-raft docs troubleshooting node-down" prints one.
 groups:
   - name: mprpc
     rules:

@@ -1,19 +1,8 @@
 /** An application that passes no `log` learns of lasting problems through process warnings. See `FindingLog`. */
+import { loadFindingIds } from "../lib/findings.js";
 import { silentLogger, type Logger } from "../lib/logger.js";
 
-/** Findings about speed or load. An import, a large store's start or a slow laptop causes them, and they pass by themselves. */
-const logOnlyFindings: ReadonlySet<unknown> = new Set([
-  "apply-slow",
-  "client-flood",
-  "disk-slow",
-  "history-short",
-  "many-elections",
-  "node-behind",
-  "node-busy",
-  "node-joining",
-  "node-loading",
-  "watcher-stalled",
-]);
+const logOnlyFindings: ReadonlySet<unknown> = new Set(loadFindingIds);
 
 /** For the node's thread: passes on only the lines that become warnings. */
 export function selectWarnings(log: Logger): Logger {

@@ -1,6 +1,7 @@
 /** Computes a cluster's fault tolerance before and after a membership change. */
 import type { MemberList } from "../../clerk/index.js";
 import type { Clerk } from "../../clerk/clerk.js";
+import { quorumLossAdvice } from "../../cluster/admin/diagnosis/availability.js";
 import {
   getQuorum,
   Reachability,
@@ -107,8 +108,9 @@ export function forecast(
   const now = getFaultTolerance(state);
   const then = getFaultTolerance(state, change);
   const isExact = now.max >= 0 && then.max >= 0 && then.min === then.max;
+  const blocked = `\nA membership change needs a quorum, so start or reconnect the missing voters. ${quorumLossAdvice}.`;
   return {
-    text: `The cluster ${describe(now)} now, and ${isExact ? then.max || "none" : describe(then)} afterwards.`,
+    text: `The cluster ${describe(now)} now, and ${isExact ? then.max || "none" : describe(then)} afterwards.${now.max < 0 ? blocked : ""}`,
     isWorse: then.max < now.max || then.min < now.min,
   };
 }

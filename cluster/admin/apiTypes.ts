@@ -14,11 +14,13 @@
  * HTTP status of 400 or higher and a line of text. The key-value store adds the paths in kvserver/api/admin/storeApiTypes.ts.
  */
 
+import type { FindingId } from "../../lib/findings.js";
+
 export type Severity = "ok" | "notice" | "warning" | "critical";
 
 /** A diagnosed problem, with its cause and remedy. The `id` is stable: alerts and docs refer to it. */
 export interface Finding {
-  id: string;
+  id: FindingId;
   severity: Severity;
   /** The affected node; absent for cluster-wide findings. */
   node?: number;

@@ -1,3 +1,4 @@
+import { withDocsHint } from "../../lib/findings.js";
 import type { Logger } from "../../lib/logger.js";
 import type { Finding, Severity } from "./apiTypes.js";
 
@@ -46,11 +47,12 @@ export class FindingLog {
   }
 
   #report(episode: Episode): void {
-    const { severity, what, why, remedy } = episode.finding;
+    const { id, severity, what, why, remedy } = episode.finding;
     if (episode.loggedAs === severity || episode.loggedAs === "critical") return;
     episode.loggedAs = severity;
     const level = severity === "critical" ? "error" : "warn";
-    this.#log[level](toFields(episode.finding), `${what}. Why: ${why}. Do: ${remedy}`);
+    const text = withDocsHint(`${what}. Why: ${why}. Do: ${remedy}`, id);
+    this.#log[level](toFields(episode.finding), text);
   }
 }
 

@@ -156,6 +156,23 @@ For an embedded node, start the application at node:4 with an empty dataDir inst
     });
   });
 
+  it.each(["remove 2", "replace 2 node:4", "add node:4"])(
+    "%s names the recovery and its condition only without a quorum",
+    async (change) => {
+      const args = [...change.split(" "), "--yes", "--timeout", "300"];
+      const [degraded, lost] = [
+        threeNodes(),
+        new FakeCluster({ 0: 29016, 1: 29017, 2: 29018 }, -1),
+      ];
+      degraded.cutOff(29018);
+      expect((await run(degraded, args)).out).not.toContain("recover");
+      for (const port of [29017, 29018]) lost.cutOff(port);
+      const { code, out } = await run(lost, args);
+      expect(out).toMatch(/Only if .* permanently lost.* recovering-from-quorum-loss/);
+      expect(code).toBe(1);
+    },
+  );
+
   it("waits no longer than --timeout for a leader", async () => {
     const ports = { 0: 29016, 1: 29017, 2: 29018, 3: 4 };
     const cluster = new FakeCluster(ports, 0);

@@ -10,14 +10,14 @@ export const caRotationAdvice =
 /** Returns operator instructions for renewing a node's certificate. */
 export function getRenewalAdvice(node: number, isEmbedded: boolean): string {
   if (isEmbedded)
-    return `Run "npx mprpc-raft cert node DIR --new NAME", where DIR contains ca.key and NAME is the name with which the certificate of node ${node} was issued. Copy DIR/NAME to the "certs" directory of that instance. No restart is required`;
-  return `Run "npx mprpc-raft cert node DIR -f NODES -i ${node}", where DIR contains ca.key and NODES is the config file. Copy DIR/node${node} to that node. No restart is required`;
+    return `Run "npx mprpc-raft cert node DIR --new NAME", with the directory of ca.key and the certificate's original name. Copy DIR/NAME to the "certs" directory of node ${node}`;
+  return `Run "npx mprpc-raft cert node DIR -f NODES -i ${node}", with the directory of ca.key and the config file. Copy DIR/node${node} to that node. No restart is required`;
 }
 
 /** Reports an expired certificate that was detected through connection errors. */
 export function describeExpired(node: number, isEmbedded: boolean): Finding {
   const what = `The certificate of node ${node} has expired`;
-  const remedy = `Check the clocks first ("date -u"): clock skew can make a valid certificate look expired. ${getRenewalAdvice(node, isEmbedded)}`;
+  const remedy = `Rule out clock skew first ("date -u"). ${getRenewalAdvice(node, isEmbedded)}`;
   return certificateFinding(node, "critical", what, remedy);
 }
 

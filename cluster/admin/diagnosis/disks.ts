@@ -1,4 +1,3 @@
-import path from "node:path";
 import type { NodeStatusReply } from "../../../proto/nodeStatus.js";
 import { formatBytes } from "../../../lib/bytes.js";
 import type { Finding } from "../apiTypes.js";
@@ -23,15 +22,13 @@ function describeFullDisk(
 ): Finding {
   const all = reports.every((report) => report.status.diskIsLow);
   const affectsClients = all || status.role === "leader";
-  const { directory, embedded } = status;
-  const logs = directory && !embedded ? `. Node logs: ${describeLogLocation(directory)}` : "";
   return {
     id: "disk-full",
     severity: affectsClients ? "critical" : "warning",
     node: id,
     what: `The disk of node ${id} is full`,
     why: `only ${formatBytes(status.diskFreeBytes)} free, which is below diskReserveBytes. ${affectsClients ? "The cluster rejects writes" : "The node can't become the leader"} until space is freed`,
-    remedy: `Free up space on the volume containing ${directory || "the data directory"}, or expand it. No restart is required${logs}`,
+    remedy: `Free up space on the volume containing ${status.directory || "the data directory"}, or expand it. No restart is required`,
   };
 }
 
@@ -60,15 +57,4 @@ function slowDiskFindings(
       remedy: `On node ${id}, check for write-heavy processes (iostat -x 1, iotop) and disk errors (dmesg, smartctl)${isLeader ? `. Node ${id} is the leader: restart it to move leadership to a node with a faster disk` : ""}`,
     },
   ];
-}
-
-/** Describes the default locations of a node's log output. */
-export function describeLogLocation(directory: string): string {
-  return `its standard output ("journalctl -u mprpc" under systemd), or ${directory}.log if it was started without -i`;
-}
-
-/** Infers the data directory of an unresponsive node from those of its peers, assuming identical directory layouts. */
-export function guessDataDirectory(id: number, reports: readonly NodeStatusReply[]): string | null {
-  const known = reports.find(({ status }) => status.directory !== "")?.status.directory;
-  return known === undefined ? null : path.join(path.dirname(known), `node${id}`);
 }

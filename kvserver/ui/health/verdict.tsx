@@ -1,3 +1,4 @@
+import { withDocsHint } from "../../../lib/findings.js";
 import type { ComponentChildren } from "preact";
 import type { Finding, Overview, Severity } from "../../../cluster/admin/apiTypes.js";
 import { clockTime } from "../format.js";
@@ -56,7 +57,7 @@ interface FindingItemProps {
   readonly isAlone: boolean;
 }
 
-function FindingItem({ finding: { severity, what, why, remedy }, isAlone }: FindingItemProps) {
+function FindingItem({ finding: { id, severity, what, why, remedy }, isAlone }: FindingItemProps) {
   return (
     <li>
       {!isAlone && (
@@ -66,7 +67,7 @@ function FindingItem({ finding: { severity, what, why, remedy }, isAlone }: Find
       )}
       <p>{why}.</p>
       <p>
-        <b>What to do:</b> <WithCommands text={`${remedy}.`} />
+        <b>What to do:</b> <WithCommands text={`${withDocsHint(remedy, id)}.`} />
       </p>
     </li>
   );

@@ -51,6 +51,9 @@ test("findings about load don't become process warnings", () => {
   const log = new FindingLog(selectWarnings({ ...silentLogger, warn }));
   for (const ms of [0, 30_000, 60_000]) log.record([down, { ...down, id: "disk-slow" }], ms);
   expect(warn.mock.calls).toEqual([
-    [{ finding: "node-down", member: 1, severity: "warning" }, "A. Why: b. Do: C"],
+    [
+      { finding: "node-down", member: 1, severity: "warning" },
+      'A. Why: b. Do: C. See "npx mprpc-raft docs troubleshooting node-down"',
+    ],
   ]);
 });

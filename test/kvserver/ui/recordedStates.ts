@@ -55,7 +55,7 @@ const incidents: Readonly<Record<string, (nowMs: number) => Incident>> = {
         what: "The disk of node 0 is full",
         why: "only 12.1 MiB free, which is below diskReserveBytes. The cluster rejects writes until space is freed",
         remedy:
-          'Free up space on the volume containing /var/lib/mprpc/node0, or expand it. No restart is required. Node logs: "journalctl -u mprpc" or /var/lib/mprpc/node0.log',
+          "Free up space on the volume containing /var/lib/mprpc/node0, or expand it. No restart is required",
       },
     ]),
     nodes: { 0: { diskFreeBytes: 12.1 * 1024 ** 2 } },
@@ -155,7 +155,7 @@ const incidents: Readonly<Record<string, (nowMs: number) => Incident>> = {
         node,
         what: `Node ${node} is not responding`,
         why: "the request timed out",
-        remedy: `Start it again. If its process has exited, the last line of its log and its exit code say why (docs/guides/cluster.md, "Exit codes"). If its machine is lost: "npx mprpc-raft member replace ${node} HOST:PORT"`,
+        remedy: "If the process has exited, check its last log line, then restart it",
       })),
     ),
     nodes: { 3: { ...gone, lagEntries: 90_113 }, 4: { ...gone, lagEntries: 20_480 } },

@@ -41,7 +41,8 @@ describe.skipIf(chromiumPath === null)("the admin UI", () => {
     const { sentence, findings, verdict } = recordedState(name).overview;
     await page.getByRole("heading", { level: 1, name: sentence }).waitFor();
     const text = (await page.getByRole("status").textContent())!.toLowerCase();
-    for (const { what, why } of findings) {
+    for (const { id, what, why } of findings) {
+      expect(text).toContain(`npx mprpc-raft docs troubleshooting ${id}`);
       expect(text).toContain(what.toLowerCase());
       expect(text).toContain(`${why}.What to do: `.toLowerCase());
     }

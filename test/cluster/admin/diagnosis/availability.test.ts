@@ -36,6 +36,8 @@ function hide(
 function judge(nodes: NodeStatus[]): Verdict & { ids: string[] } {
   const verdict = diagnose(nodes, 0);
   expect(JSON.stringify(verdict)).not.toMatch(/data recover|--new-cluster|--rebuild/);
+  for (const { remedy } of verdict.findings)
+    expect(remedy.split(" ").length).toBeLessThanOrEqual(42);
   return { ...verdict, ids: verdict.findings.map(({ id }) => id) };
 }
 
@@ -116,6 +118,14 @@ describe("a node that the caller can't reach", () => {
     });
   });
 
+  it("is confirmed to be down only by its peers", () => {
+    const confirmation = "Its peers can't reach it either";
+    expect(judge(createStatuses(3, {}, {}, rejected)).findings[0]!.why).toContain(confirmation);
+    const unconfirmed = judge(createStatuses(3, { links: [] }, { links: [] }, rejected));
+    expect(unconfirmed.ids).toContain("node-down");
+    expect(JSON.stringify(unconfirmed)).not.toContain(confirmation);
+  });
+
   it("is described by its peers' error if that is more specific", () => {
     const nodes = createStatuses(3, {}, {}, "versionMismatch");
     const [finding] = judge(hide(nodes, [2])).findings;
@@ -128,6 +138,11 @@ describe("without a leader, the diagnosis", () => {
     const [finding] = judge(createStatuses(5, follower, {}, rejected, rejected, rejected)).findings;
     expect(finding!.what).toContain("No leader or quorum is reachable from this host");
     expect(finding!.why).toContain("only 2 of 5 voters can be reached, and a quorum is 3");
+  });
+
+  it.each([rejected, { joining: true }])("names the recovery after its condition: %j", (lost) => {
+    const [finding] = judge(createStatuses(3, { ...follower, term: 4 }, lost, lost)).findings;
+    expect(finding!.remedy).toMatch(/Only if .* permanently lost.* recovering-from-quorum-loss/);
   });
 
   it("does not trust a leader that has lost its quorum, or followers of a dead leader", () => {
@@ -176,7 +191,6 @@ it("explains why a single node withholds its status", () => {
 
 it("never advises restarting a node that may be a C++ node", () => {
   const { findings } = judge(createStatuses(3, { allowsCppNodes: true }, {}, "timed out"));
-  expect(findings[0]!.remedy).toContain("its log may be too long");
   expect(findings[0]!.remedy).toContain("a restart erases the data of a C++ node");
   expect(findings[0]!.remedy).not.toMatch(/then restart it/i);
 });
