@@ -32,19 +32,22 @@ export class ThrottledLog {
  */
 export function createCallErrorLogger(
   log: Pick<Logger, "warn">,
-  text: string,
+  serverName: string,
 ): (err: Error, context: ServerErrorContext) => void {
   const logs = new Map<string, ThrottledLog>();
   return (err, { peer, method }) => {
     const methodLog = logs.get(method) ?? new ThrottledLog((...line) => log.warn(...line));
     logs.set(method, methodLog);
-    methodLog.add({ err, peer, method }, text);
+    const source = peer === "" ? "server" : "connection";
+    const step = method === "classifyCaller" ? "authentication" : "call";
+    const text = method === "" ? `${source} error` : `${step} failed`;
+    methodLog.add({ err, peer, method }, `${serverName} ${text}`);
   };
 }
 
 /** Creates the default `onError` handler, which emits process warnings. */
 export function createCallErrorWarner(): (error: Error, context: ServerErrorContext) => void {
-  const report = createCallErrorLogger({ warn: emitWarning }, "failed");
+  const report = createCallErrorLogger({ warn: emitWarning }, "RPC");
   return (error, context) => {
     // Any client can cause an error of its own connection.
     if (context.method === "" && context.peer !== "") return;
@@ -53,8 +56,8 @@ export function createCallErrorWarner(): (error: Error, context: ServerErrorCont
   };
 }
 
-function emitWarning({ err, method }: { err?: Error; method?: string }, text: string): void {
+function emitWarning({ err, method }: { err?: Error; method?: string }): void {
   warnWithCause(
-    codedError("mprpc-raft/rpc", `${method || "an RPC server's operation"} ${text}`, err),
+    codedError("mprpc-raft/rpc", `${method || "an RPC server's operation"} failed`, err),
   );
 }

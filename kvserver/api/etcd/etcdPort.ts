@@ -69,7 +69,7 @@ export async function openEtcdPort(
     ...(tls && { tls }),
     classifyCaller: createEtcdClassifier(kvServer.access, tokens, security.isProtected),
     sharesLimitsWith: config.nodeProvider,
-    onError: createCallErrorLogger(log, "etcd API call failed"),
+    onError: createCallErrorLogger(log, "etcd API"),
   });
   const services = [
     new KvService(backend),
