@@ -111,12 +111,13 @@ const briefColumns = new Set(["role", "term", "software"]);
 export function formatStatus(nodes: readonly NodeStatus[]): string {
   const { clusterId, sentence, findings } = diagnose(nodes, Date.now());
   const { stateMachine } = getDeployment(nodes);
-  const remarks = nodes.map(({ id, problem, status }) => {
+  const remarks = nodes.map(({ id, address, problem, status }) => {
     if (status?.clusterId && status.clusterId !== clusterId)
       return `belongs to cluster ${status.clusterId}`;
     if (status?.waitingFor) return status.waitingFor;
     if (status !== null && isBrief(status))
       return `details require ${stateMachine === null ? "permission to read all keys" : "a client certificate"}`;
+    if (problem && address) return problem.replace(address, `node ${id}`); // The row has the address.
     return problem ?? findings.find(({ node }) => node === id)?.what ?? null;
   });
   const isRestricted = nodes.some(({ status }) => status !== null && isBrief(status));

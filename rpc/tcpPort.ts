@@ -1,5 +1,6 @@
 import { once } from "node:events";
 import { createServer, type AddressInfo, type Server, type Socket } from "node:net";
+import { formatAddress } from "../lib/address.js";
 import { unavailable } from "./connection/systemError.js";
 
 /** Listen backlog. The kernel may cap it (`net.core.somaxconn`). */
@@ -67,7 +68,7 @@ export class TcpPort {
     try {
       await once(server.listen({ host, port, backlog: maxBacklogConnections }), "listening");
     } catch (error) {
-      throw unavailable(`listening on ${host}:${port}`, error);
+      throw unavailable("listening on", formatAddress(host, port), error);
     }
     return server.on("error", this.#onError);
   }

@@ -9,7 +9,7 @@ import { TlsAcceptor } from "../tls/tlsAcceptor.js";
 import type { ServerTlsOptions } from "../tls/tlsOptions.js";
 import type { SharedLimits } from "./admission.js";
 import type { ServerErrorContext } from "./serverErrors.js";
-import { parseHost } from "../../lib/address.js";
+import { formatAddress, parseHost } from "../../lib/address.js";
 import { clearTimeout, setTimeout } from "../../lib/timers.js";
 
 /** Connections above `maxConnections` that may still authenticate as peers. The oldest is evicted first. */
@@ -135,7 +135,8 @@ export class Listener<C extends AcceptedConnection> {
       this.#port = null;
       throw error;
     });
-    if (this.#closing !== null) throw unavailable(`listening on ${host}:${port}`, "closed");
+    if (this.#closing !== null)
+      throw unavailable("listening on", formatAddress(host, port), "closed");
     return address;
   }
 

@@ -16,7 +16,7 @@ async function start() {
     environment: { ...realEnvironment, now, random },
   });
   const warnings = captureWarnings();
-  const cause = `ECONNREFUSED 127.0.0.1:${cluster.nodes[0]!.port}`;
+  const cause = `127.0.0.1:${cluster.nodes[0]!.port}: connect ECONNREFUSED`;
   const passMinutes = async (): Promise<void> => {
     const endMs = skippedMs + 300_000;
     stepMs = 5_000;
