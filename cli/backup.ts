@@ -2,12 +2,7 @@
 import type { ClusterMember } from "../clerk/index.js";
 import { Interrupted, type DataContext } from "../cluster/backup/dataContext.js";
 import { selectFormat } from "../cluster/backup/opaqueFormat.js";
-import {
-  describeBackup,
-  checkOutputFile,
-  writeBackup,
-  type BackupSource,
-} from "../cluster/backup/writeBackup.js";
+import { describeBackup, writeBackup, type BackupSource } from "../cluster/backup/writeBackup.js";
 import { kvFormat } from "../kvserver/backup/kvFormat.js";
 import { exitCodes, parseInteger, type Command, type Values } from "./commandLine.js";
 import { crc32 } from "../lib/crc32.js";
@@ -15,6 +10,7 @@ import { getErrorMessage } from "../lib/errors.js";
 import { Maintenance_Stub, mprpc } from "../proto/index.js";
 import type { MessageStream } from "../rpc/messageStream.js";
 import { createDataContext, getExitCode } from "./data.js";
+import { checkOutputFile, verifyAdvice } from "./data/export.js";
 import { canFailOver, getChannel, clusterFlags, withClerk, reachAllMembers } from "./openClerk.js";
 import { getInternals, type Clerk } from "../clerk/clerk.js";
 import { clerkDefaults } from "../clerk/options.js";
@@ -117,7 +113,7 @@ async function backUp(
   const stream = new Maintenance_Stub(channel).Backup({ allow_stale: stale }, { signal });
   const source = await toBackupSource(stream, `node ${id}`);
   const summary = await writeBackup(source, file, context);
-  return `${describeBackup(file, source.meta, summary).trimEnd()}, from node ${id}\n`;
+  return `${describeBackup(file, source.meta, summary).trimEnd()}, from node ${id}\n${verifyAdvice}`;
 }
 
 const { BackupStart } = mprpc.maintenance.v1;

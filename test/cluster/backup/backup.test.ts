@@ -86,7 +86,7 @@ describe("export", () => {
     const { code, out, err } = await run(disk, ["export", directory, file]);
     expect(code).toBe(0);
     expect(out).toMatch(
-      /^\/backups\/b: 2 keys, .* as of entry 3 \(term 3\), sha256 [0-9a-f]{64}\n/,
+      /^\/backups\/b: 2 keys, .* as of entry 3 \(term 3\), checksum [0-9a-f]{64}\n.*data verify/,
     );
     expect(err).toContain("log entries 4 to 5 are not in the backup");
     const backup = readAsDocumented(disk.contents(file));

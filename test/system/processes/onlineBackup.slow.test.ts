@@ -166,5 +166,5 @@ test("a backup works through a tunnel, when the advertised address is unreachabl
   const file = path.join(cluster.dir, "store.backup");
   const ran = await runInTerminal(backup, [file, "-f", tunnel, ...patient]);
   expect(ran).toMatchObject({ code: 0, err: "" });
-  expect(ran.out).toContain("from node 0");
+  expect(ran.out).toMatch(/checksum \w{64}, from node 0\n.*data verify/);
 });
