@@ -1,5 +1,5 @@
 import type { SpawnOptions } from "node:child_process";
-import { writeFile } from "node:fs/promises";
+import { readFile, writeFile } from "node:fs/promises";
 import path from "node:path";
 import { Readable } from "node:stream";
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
@@ -40,8 +40,9 @@ async function jsonOf(args: readonly string[], stdin = ""): Promise<unknown[]> {
 }
 
 /** Runs `mprpc-raft kv` as a subprocess, to test signals and exit codes. */
-function spawnKv(args: readonly string[]): Subprocess {
+function spawnKv(args: readonly string[], cwd?: string): Subprocess {
   const options: SpawnOptions = {
+    cwd,
     env: { ...process.env, ...env },
     stdio: ["ignore", "pipe", "pipe"],
   };
@@ -333,6 +334,22 @@ describe("lock, elect and lease", () => {
     expect(await running.exitCode).toBe(75);
     expect(running.out).toContain("got SIGTERM");
     expect(running.err).toContain("lease is no longer valid");
+  });
+
+  it.each(["signaled", "lost"])("the guide's script stops its program when %s", async (how) => {
+    const guide = await readFile("docs/guides/kv-commands.md", "utf8");
+    const scripts = {
+      "backup.sh": /#!\/bin\/sh\n[^`]+/.exec(guide)![0],
+      "copy-data": '#!/bin/sh\necho "$$ runs"\nexec sleep 600\n',
+    };
+    for (const [name, text] of Object.entries(scripts))
+      await writeFile(path.join(directory, name), text, { mode: 0o700 });
+    const running = spawnKv(["lock", "backup", "--", "./backup.sh"], directory);
+    await running.prints("runs");
+    if (how === "signaled") running.child.kill("SIGTERM");
+    else await clerk.deleteRange({ prefix: ".mprpc/locks/backup/" });
+    expect(await running.exitCode).toBe(how === "signaled" ? 143 : 75);
+    expect(() => process.kill(parseInt(running.out), 0)).toThrow("ESRCH");
   });
 
   it("without a command, elect holds the leadership until Ctrl-C", async () => {
