@@ -67,11 +67,15 @@ export async function clearRebuildMarker(directory: string, fs: StorageFs): Prom
 }
 
 export async function exists(fs: StorageFs, file: string): Promise<boolean> {
+  return (await listIfExists(fs, path.dirname(file))).includes(path.basename(file));
+}
+
+export async function listIfExists(fs: StorageFs, directory: string): Promise<string[]> {
   try {
-    return (await fs.list(path.dirname(file))).includes(path.basename(file));
+    return await fs.list(directory);
   } catch (error) {
     // Ignore these errors here. They occur again when the data directory is opened, which gives better advice.
-    if (["ENOENT", "ENOTDIR"].includes(getErrorCode((error as Error).cause))) return false;
+    if (["ENOENT", "ENOTDIR"].includes(getErrorCode((error as Error).cause))) return [];
     throw error;
   }
 }

@@ -1,8 +1,16 @@
-import { existsSync, mkdirSync, readdirSync, symlinkSync, writeFileSync } from "node:fs";
+import {
+  existsSync,
+  mkdirSync,
+  readdirSync,
+  renameSync,
+  symlinkSync,
+  writeFileSync,
+} from "node:fs";
 import path from "node:path";
 import { expect, test } from "vitest";
 import { command as server } from "../../cli/server/serverCommand.js";
-import { execute } from "../support/subprocess.js";
+import { mprpcScript } from "../support/processCluster.js";
+import { execute, Subprocess } from "../support/subprocess.js";
 import { tempDir } from "../support/tempDir.js";
 import { runInTerminal } from "../support/terminal.js";
 import { start } from "./instances.js";
@@ -31,6 +39,13 @@ test("git and nodemon see nothing in a data directory", async () => {
   expect(readdirSync(dataDir, { recursive: true }).join()).not.toContain(".js");
 });
 
+test.each([".gitkeep", ".DS_Store"])("a directory with %s is hidden from git", async (name) => {
+  const dataDir = tempDir();
+  writeFileSync(path.join(dataDir, name), "");
+  await start({ dataDir });
+  expect(existsSync(path.join(dataDir, ".gitignore"))).toBe(true);
+});
+
 test("a directory with the application's own files is not hidden from git", async () => {
   const dataDir = tempDir();
   writeFileSync(path.join(dataDir, "seed.csv"), "");
@@ -51,4 +66,32 @@ test("the launcher leaves an application's store alone", async () => {
     expect(err).toContain("choose another directory");
   }
   expect(readdirSync(project, { recursive: true })).toEqual(before);
+});
+
+test.each(["node0", "copy"])("a node's own directory %s is not a dataDir", async (name) => {
+  const parent = tempDir();
+  const node = await start({ dataDir: parent });
+  await node.clerk.put("a", "1");
+  await node.close();
+  const dataDir = path.join(parent, name);
+  renameSync(path.join(parent, "node0"), dataDir);
+  const advice = name === "node0" ? `use its parent, ${parent}` : "move them into a subdirectory";
+
+  await expect(start({ dataDir })).rejects.toThrow(advice);
+  const newConfig = path.join(tempDir(), "nodes.conf");
+  for (const args of [
+    ["-f", "nodes.conf", "-i", "0"],
+    ["-f", "nodes.conf"],
+    ["-f", newConfig, "-n", "1"],
+  ]) {
+    const child = new Subprocess([mprpcScript, "server", ...args, "--data-dir", `${dataDir}/`]);
+    const { code, err } = await child.result();
+    expect(err).toContain(advice);
+    expect(code).toBe(1);
+  }
+  expect(existsSync(newConfig)).toBe(false);
+  expect(readdirSync(dataDir)).not.toContain("node0");
+
+  renameSync(dataDir, path.join(parent, "node0"));
+  expect(await (await start({ dataDir: parent })).clerk.get("a")).toBe("1");
 });

@@ -13,6 +13,14 @@ export const directoryMutants: readonly Mutant[] = [
     to: "true",
   },
   {
+    name: "node directory accepted as dataDir",
+    breaks: "a node serves an empty store from a subdirectory of its data",
+    layer,
+    file: "cluster/node/findIdentity.ts",
+    from: "await checkNotNodeDirectory(dataDir, fs);",
+    to: "",
+  },
+  {
     name: "lost lock ignored",
     breaks: "a batch is acknowledged while another process could lock the directory",
     layer,

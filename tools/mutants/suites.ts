@@ -98,7 +98,11 @@ const suites: Readonly<Record<Layer, Readonly<Record<SuiteName, readonly string[
   directory: {
     seeds: [],
     scenarios: [],
-    rules: ["test/raft/persister/lostFiles.slow.test.ts", "test/embed/storeId.slow.test.ts"],
+    rules: [
+      "test/raft/persister/lostFiles.slow.test.ts",
+      "test/embed/storeId.slow.test.ts",
+      "test/embed/projectDirectory.slow.test.ts",
+    ],
   },
   storage: {
     ...servers,
