@@ -1,12 +1,13 @@
 import { toPromise } from "../../../cluster/requestError.js";
 import { toHex, toLatin1 } from "../../../lib/bytes.js";
-import { prefixRange, SortBy, type Range } from "../../../proto/keyValue.js";
+import { prefixRange, reservedRange, SortBy, type Range } from "../../../proto/keyValue.js";
 import { decodeEntries } from "../../../proto/keyValueCodecs.js";
 import { createRead } from "../../../proto/keyValueParts.js";
 import { isQueueKey } from "../../../clerk/locks/waitQueue.js";
 import { prefixes, queuesPrefix } from "../../../clerk/recipes/queueKeys.js";
 import type { RevisionAge } from "../../requests/revisionTimes.js";
 import type { FrontEndParts } from "../../requests/serviceParts.js";
+import { KeyRanges } from "../../state/users/keyRanges.js";
 import type { User } from "../../state/users/users.js";
 import { type LeaseInfo, type LeaseListing } from "../../store.js";
 import {
@@ -27,6 +28,7 @@ import {
 type Server = Pick<FrontEndParts, "store" | "watches" | "access" | "compactor">;
 
 const query = { maxLeases: maxListed.leases, maxKeysPerLease: maxListed.keysPerLease, stale: true };
+const reserved = new KeyRanges([reservedRange]);
 const holderBytesShown = 200;
 /** An age is reported as a lower bound if its uncertainty exceeds both of these. */
 const [ageToleranceMs, ageToleranceShare] = [5_000, 1 / 8];
@@ -79,6 +81,7 @@ async function toLeaseViews(
     ttlMs,
     leftMs,
     keys: keys.filter((key) => !isLockKey(key, id)).map((key) => toDisplayText(key)),
+    hasOnlyReservedKeys: keys.length > 0 && keys.every((key) => reserved.includes(createRead(key))),
     locks: keys
       .filter((key) => isLockKey(key, id))
       .map((key) => {
@@ -120,10 +123,11 @@ function watcherViews({ watches, access }: Server, user: User): WatcherView[] {
     watcher,
     name: access.getUser(watcher.controller).name,
     lagRevisions: watches.getLag(watcher),
+    isReserved: watcher.request.ranges.every((range) => reserved.includes(range)),
   }));
   return watchers
     .filter(({ name }) => user.isAdmin || name === user.name)
-    .sort((a, b) => b.lagRevisions - a.lagRevisions)
+    .sort((a, b) => b.lagRevisions - a.lagRevisions || Number(a.isReserved) - Number(b.isReserved))
     .slice(0, maxListed.watchers)
     .map(({ watcher, name, lagRevisions }) => ({
       peer: watcher.controller.peer,

@@ -105,6 +105,8 @@ export interface LeaseView {
   leftMs: number;
   /** Attached keys, excluding those of `locks`. */
   keys: string[];
+  /** True if the lease has keys, and all that were examined are under `reservedPrefix`. */
+  hasOnlyReservedKeys: boolean;
   /** The locks that the lease holds or waits for. */
   locks: LockView[];
 }
@@ -121,7 +123,7 @@ export interface LeaseList {
   leases: LeaseView[];
   /** Number of newer leases omitted from `leases`. */
   omittedCount: number;
-  /** Watchers on the node that served this response, in descending order of lag. */
+  /** The serving node's watchers, in descending order of lag. At equal lag, those with only reserved keys come last. */
   watchers: WatcherView[];
   /** True for an administrator. Other users see only their own leases and watchers. */
   showsAll: boolean;

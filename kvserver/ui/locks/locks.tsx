@@ -22,9 +22,8 @@ export function Locks() {
   );
   // Exclude the leases that only serve a lock. Waiters are counted in the lock's row.
   const others = leases.filter(({ keys, locks }) => keys.length > 0 || locks.length === 0);
-  const mayOmitKeys = leases.some(
-    ({ keys, locks }) => keys.length + locks.length >= maxListed.keysPerLease,
-  );
+  others.sort((a, b) => Number(a.hasOnlyReservedKeys) - Number(b.hasOnlyReservedKeys));
+  const mayOmitKeys = leases.some(mayHaveMoreKeys);
   const isComplete = value.omittedCount === 0 && !mayOmitKeys && showsAll;
   const watcherLimit =
     watchers.length < maxListed.watchers
@@ -77,7 +76,7 @@ export function Locks() {
           rows={others.map((lease) => ({
             key: lease.id,
             cells: [
-              <Codes texts={lease.keys} />,
+              renderKeys(lease),
               <code>{lease.id}</code>,
               ...getOwnerCell(lease),
               span(lease.ttlMs),
@@ -104,6 +103,16 @@ export function Locks() {
 function describeHolder(name: string, { value }: LockHolder): string {
   if (value === null) return "(not loaded)";
   return name.includes("locks/") ? value.replace(/^(\S+) (\d+)$/, "$1, PID $2") : value;
+}
+
+function mayHaveMoreKeys({ keys, locks }: LeaseView): boolean {
+  return keys.length + locks.length >= maxListed.keysPerLease;
+}
+
+function renderKeys(lease: LeaseView) {
+  if (!lease.hasOnlyReservedKeys || lease.keys.length === 1) return <Codes texts={lease.keys} />;
+  const total = `${mayHaveMoreKeys(lease) ? "≥ " : ""}${lease.keys.length} keys`;
+  return [<Codes texts={lease.keys.slice(0, 1)} />, <small>{total}</small>];
 }
 
 /** Renders each string as code on its own line. */

@@ -118,6 +118,7 @@ export function leases(nowMs: number): LeaseList {
         ttlMs: 10_000,
         leftMs,
         keys: [],
+        hasOnlyReservedKeys: false,
         locks: [
           {
             name: "locks/nightly-report",
@@ -132,6 +133,7 @@ export function leases(nowMs: number): LeaseList {
         ttlMs: 10_000,
         leftMs,
         keys: [],
+        hasOnlyReservedKeys: false,
         locks: [
           {
             name: "locks/import",
@@ -146,6 +148,7 @@ export function leases(nowMs: number): LeaseList {
         ttlMs: 30_000,
         leftMs: leftMs * 3,
         keys: ["services/search/10.0.7.4", "services/search/10.0.7.4/load"],
+        hasOnlyReservedKeys: false,
         locks: [],
       },
     ],

@@ -191,6 +191,28 @@ describe.skipIf(chromiumPath === null)("the admin UI", () => {
     ]);
   });
 
+  test("lists leases with only reserved keys last, by their first key and a count", async () => {
+    const { page } = await openPage(browser, `${address}/healthy/`);
+    const list = leases(Date.now());
+    const reserved = [1, 5, maxListed.keysPerLease].map((length) => ({
+      ...list.leases[2]!,
+      id: `${length}`,
+      keys: Array.from({ length }, (_, at) => `.mprpc/k${at}`),
+      hasOnlyReservedKeys: true,
+    }));
+    list.leases.unshift(...reserved);
+    await page.route("**/api/leases", (route) => route.fulfill({ json: list }));
+    await page.goto(`${address}/healthy/#locks`);
+    const cells = page.locator("section", { hasText: "Other leases" }).locator("td:first-child");
+    await cells.first().waitFor();
+    expect(await cells.allInnerTexts()).toEqual([
+      "services/search/10.0.7.4\nservices/search/10.0.7.4/load",
+      ".mprpc/k0",
+      ".mprpc/k0\n5 keys",
+      ".mprpc/k0\n≥ 20 keys",
+    ]);
+  });
+
   test("says that the locks are stale when its node stops responding", async () => {
     const { page } = await openPage(browser, `${address}/healthy/#locks`);
     await page.getByRole("row", { name: "locks/import" }).waitFor();

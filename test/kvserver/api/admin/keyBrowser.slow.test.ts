@@ -1,10 +1,11 @@
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from "vitest";
 import type { Overview } from "../../../../cluster/admin/apiTypes.js";
-import type {
-  KeyPage,
-  KeyView,
-  LeaseList,
-  PrefixSize,
+import {
+  maxListed,
+  type KeyPage,
+  type KeyView,
+  type LeaseList,
+  type PrefixSize,
 } from "../../../../kvserver/api/admin/storeApiTypes.js";
 import { AccessMethods } from "../../../../proto/index.js";
 import { OperationKind } from "../../../../proto/keyValue.js";
@@ -179,6 +180,40 @@ it("marks the holders whose values exceed the size of one read", async () => {
   const { leases } = await json<LeaseList>("/api/leases");
   const values = leases.flatMap(({ locks }) => locks.map(({ holder }) => holder!.value));
   expect(values).toEqual(["a".repeat(200), null, null]);
+});
+
+it("marks the leases that have only reserved keys", async () => {
+  const { cluster, json } = await start();
+  onTestFinished(() => cluster.close());
+  const clerk = cluster.clerk();
+  for (const keys of [[".mprpc/a", ".mprpc/b"], [".mprpc/c", "own"], [".mprpc"], []]) {
+    const lease = await clerk.lease({ ttlMs: waitTimeoutMs });
+    for (const key of keys) await clerk.put(key, "", { lease });
+  }
+  const { leases } = await json<LeaseList>("/api/leases");
+  expect(leases.map((lease) => lease.hasOnlyReservedKeys)).toEqual([true, false, false, false]);
+});
+
+it("omits the watchers of reserved keys before those of the application", async () => {
+  const { cluster, json } = await start();
+  onTestFinished(() => cluster.close());
+  const clerk = cluster.clerk();
+  const watch = (...prefixes: string[]): void => {
+    const ranges = prefixes.map((prefix) => ({ prefix }));
+    clerk
+      .watchRange(ranges)
+      .next()
+      .catch(() => {});
+  };
+  const list = async () => (await json<LeaseList>("/api/leases")).watchers;
+  for (const prefix of numbered(".mprpc/", maxListed.watchers)) watch(prefix);
+  await eventually("a full list", async () => (await list()).length === maxListed.watchers);
+  watch(".mprpc/a", "own/");
+  await eventually("the application's watcher to come first", async () => {
+    const { ranges, lagRevisions } = (await list())[0]!;
+    return ranges.includes("own/*") && lagRevisions === 0;
+  });
+  expect(await list()).toHaveLength(maxListed.watchers);
 });
 
 it("serves keys and their history without a leader", async () => {
