@@ -14,6 +14,7 @@ import { inBackground } from "../lib/background.js";
 import { connectToHolder, withShortPath } from "../lib/files/dirLock.js";
 import { getErrorCode } from "../lib/errors.js";
 import { checkStoreUser } from "../lib/files/storeUser.js";
+import { isRunning } from "../lib/platform.js";
 
 /** `holder.<pid>.<prefix>.<hash of the inode>~`, with a tilde for the reason given in dirLock.ts. */
 const holderName = /^holder\.(\d+)\.([0-9a-f]{10})\.([0-9a-f]{8})~$/;
@@ -109,7 +110,7 @@ export async function probeHolder(
   );
   if (code === "EACCES" || !isOriginal()) return "unprovable";
   // macOS also returns ECONNREFUSED if the backlog is full. It has no PID namespaces, so the PID settles the question.
-  return code === "ECONNREFUSED" && (system === "linux" || hasExited(Number(pid)))
+  return code === "ECONNREFUSED" && (system === "linux" || !isRunning(Number(pid)))
     ? "dead"
     : "unknown";
 }
@@ -126,13 +127,4 @@ function hashInode(path: string): string | undefined {
   const status = lstatSync(path, { bigint: true, throwIfNoEntry: false });
   if (status === undefined) return undefined;
   return createHash("sha256").update(`${status.dev}:${status.ino}`).digest("hex").slice(0, 8);
-}
-
-function hasExited(pid: number): boolean {
-  try {
-    process.kill(pid, 0);
-    return false;
-  } catch (error) {
-    return getErrorCode(error) === "ESRCH";
-  }
 }
