@@ -1,9 +1,10 @@
-import { createHash, createHmac, randomBytes, scrypt, timingSafeEqual } from "node:crypto";
+import { createHash, createHmac, randomBytes, scrypt } from "node:crypto";
 import type { LoginCall } from "../../cluster/accessPolicy.js";
 import { canceledError } from "../../cluster/requestError.js";
 import { getPeerHost } from "../../lib/address.js";
 import { noBytes } from "../../lib/bytes.js";
 import { delay, type Environment } from "../../lib/environment.js";
+import { isSameMac } from "../../lib/secrets.js";
 import { replicated } from "../../proto/limits.js";
 import { RpcError, RpcStatus } from "../../rpc/status.js";
 import type { Secret } from "../state/users/accessDocument.js";
@@ -82,7 +83,7 @@ export class Passwords {
       return null;
     // Tokens are too long to guess. They bypass the throttle, so that an attacker can never delay them.
     const token = hashToken(password);
-    const tokenSecret = secrets.find(({ cost, hash }) => cost === 0 && isEqual(hash, token));
+    const tokenSecret = secrets.find(({ cost, hash }) => cost === 0 && isSameMac(hash, token));
     if (tokenSecret !== undefined) return tokenSecret;
     const secret = secrets.find(({ cost }) => cost > 0);
     const host = getPeerHost(call.peer);
@@ -170,7 +171,7 @@ export class Passwords {
   ): Promise<boolean> {
     // Another host may have logged in with the same credentials in the meantime.
     if (this.#cachedLogins.has(cacheKey)) return true;
-    if (!isEqual(await hashPassword(password, salt, cost), hash)) return false;
+    if (!isSameMac(await hashPassword(password, salt, cost), hash)) return false;
     addBounded(this.#cachedLogins, cacheKey);
     return true;
   }
@@ -211,8 +212,4 @@ function hashPassword(password: string, salt: Uint8Array, cost: number): Promise
       error === null ? resolve(hash) : reject(error),
     ),
   );
-}
-
-function isEqual(a: Uint8Array, b: Uint8Array): boolean {
-  return a.length === b.length && timingSafeEqual(a, b);
 }
