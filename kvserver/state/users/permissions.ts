@@ -14,14 +14,9 @@ import {
   OperationKind,
 } from "../../../proto/keyValue.js";
 import { replicated } from "../../../proto/limits.js";
-import type { LeasedKeys, LeaseTable } from "../leases.js";
 import { canWrite, operationRules } from "../log/operationRules.js";
+import type { KeyValueState } from "../results.js";
 import type { User } from "./users.js";
-
-interface LeaseState {
-  readonly leases: LeaseTable;
-  readonly data: LeasedKeys;
-}
 
 type LeaseCheck = (id: Uint8Array) => Denial | null;
 
@@ -42,7 +37,7 @@ const forbiddenKeys = "has keys that it may not write";
 const tooManyKeys = `it did not grant: a request may use such leases with at most ${replicated.maxCheckedLeaseKeys} keys`;
 
 /** Checks both branches, as etcd does. Revoking a lease also requires access to its keys; see `Evaluation`. */
-export function checkTxn(txn: WriteRequest, user: User, state: LeaseState): Denial | null {
+export function checkTxn(txn: WriteRequest, user: User, state: KeyValueState): Denial | null {
   const denial = checkBranches(txn, user, createLeaseCheck(user, state, false));
   // `checkWriter` comes last, because the errors of the other checks are more helpful: they name the key.
   return denial ?? (canWrite(txn) && !isObserverLease(txn, user) ? checkWriter(user) : null);
@@ -52,7 +47,7 @@ export function checkTxn(txn: WriteRequest, user: User, state: LeaseState): Deni
 export function checkEach(
   writes: readonly Txn[],
   user: User,
-  state: LeaseState,
+  state: KeyValueState,
 ): (Denial | null)[] {
   const checkLease = createLeaseCheck(user, state, false);
   return writes.map((write) => checkBranches(write, user, checkLease) ?? checkWriter(user));
@@ -82,7 +77,7 @@ export function checkReads(ranges: readonly Range[], user: User): Denial | null 
 export function checkLeases(
   ids: readonly Uint8Array[],
   user: User,
-  state: LeaseState,
+  state: KeyValueState,
 ): Denial | null {
   return (
     findDenial(ids, createLeaseCheck(user, state, true)) ??
@@ -134,7 +129,7 @@ function checkOperation(operation: KvOperation, user: User, checkLease: LeaseChe
  */
 function createLeaseCheck(
   user: User,
-  { leases, data }: LeaseState,
+  { leases, data }: KeyValueState,
   isRenewal: boolean,
 ): LeaseCheck {
   const { maxCheckedLeaseKeys } = replicated;
