@@ -1,7 +1,7 @@
 /** `mprpc-raft member`: lists and changes cluster membership. */
 import { setTimeout as sleep } from "node:timers/promises";
 import type { ClusterMember, MemberList } from "../clerk/index.js";
-import type { Clerk, ClerkSettings } from "../clerk/clerk.js";
+import { getInternals, type Clerk, type ClerkSettings } from "../clerk/clerk.js";
 import { clerkDefaults } from "../clerk/options.js";
 import {
   confirm,
@@ -25,7 +25,6 @@ import {
   reachAllMembers,
 } from "./openClerk.js";
 import { formatTable } from "./table.js";
-import { getInternals } from "../clerk/clerk.js";
 
 const description = `Lists and changes the members of a running cluster. Each change prints the fault
 tolerance before and after, asks for confirmation if it would decrease, and
