@@ -30,8 +30,8 @@ export class ArchiveError extends Error {
  * allocation sizes.
  */
 export class ArchiveReader {
+  readonly version: number;
   readonly #bytes: Uint8Array;
-  readonly #version: number;
   #at = 0;
   /** Maps each class seen so far to its Boost object-tracking flag. */
   readonly #tracking = new Map<string, boolean>();
@@ -43,9 +43,9 @@ export class ArchiveReader {
     if (Buffer.compare(this.string(), signature) !== 0) {
       throw new ArchiveError("not a Boost archive: missing signature");
     }
-    this.#version = this.integer(0, 65_535);
-    if (this.#version > maxArchiveVersion) {
-      throw new ArchiveError(`unsupported archive version ${this.#version}`);
+    this.version = this.integer(0, 65_535);
+    if (this.version > maxArchiveVersion) {
+      throw new ArchiveError(`unsupported archive version ${this.version}`);
     }
   }
 
@@ -91,11 +91,6 @@ export class ArchiveReader {
       throw new ArchiveError("object back-references are not supported");
     }
     this.#trackedObjects++;
-  }
-
-  /** Reads a collection's item version, which is present in archive version 4 and later. */
-  itemVersion(): void {
-    if (this.#version >= 4) this.integer(0, maxUint32);
   }
 
   /** Returns the unread bytes. */

@@ -62,7 +62,7 @@ export function readOriginalSnapshot(bytes: Uint8Array): OriginalSnapshot {
   const count = archive.integer(0, 2 ** 31 - 1);
   // Skip the bucket count of the writer's hash table.
   archive.integer(0, 2 ** 31 - 1);
-  archive.itemVersion();
+  skipItemVersion(archive);
   const lastRequests = [];
   for (let i = 0; i < count; i++) {
     archive.beginObject("pair");
@@ -110,11 +110,16 @@ function readPairs(inner: Uint8Array): KeyValuePair[] {
   });
 }
 
+/** A collection has an item version in archive version 4 and later. */
+function skipItemVersion(archive: ArchiveReader): void {
+  if (archive.version >= 4) archive.integer(0, 2 ** 32 - 1);
+}
+
 /** Does not preallocate, because the count is untrusted. */
 function readStrings(archive: ArchiveReader): Uint8Array[] {
   archive.beginObject("vector");
   const count = archive.integer(0, 2 ** 31 - 1);
-  archive.itemVersion();
+  skipItemVersion(archive);
   const strings = [];
   for (let i = 0; i < count; i++) strings.push(archive.string());
   return strings;
