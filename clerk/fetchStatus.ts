@@ -1,7 +1,7 @@
 import { probeTimeoutMs } from "../proto/limits.js";
-import { measureClock, type NodeStatus } from "../proto/nodeStatus.js";
+import { measureClock, type NodeStatus, type ServerStatus } from "../proto/nodeStatus.js";
 import { RpcStatus } from "../rpc/status.js";
-import type { AttemptFailure, ServerNode, ServerStatus } from "./serverNode.js";
+import type { AttemptFailure, ServerNode } from "./serverNode.js";
 import { V1Stub } from "./cpp/v1Stub.js";
 import { Outcome } from "../proto/keyValue.js";
 import { dateNow } from "../lib/timers.js";

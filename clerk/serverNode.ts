@@ -20,8 +20,6 @@ import { queueMicrotask } from "../lib/timers.js";
 /** A node's protocol version; 0 until the first reply on each connection. */
 export type ProtocolVersion = 0 | 1 | 2;
 
-export type { PeerStatus, ServerStatus } from "../proto/nodeStatus.js";
-
 /** Fields common to all replies. */
 export interface NodeReply {
   readonly outcome: Outcome;

@@ -7,10 +7,10 @@ import type {
   ProtocolVersion,
   ServerNode,
   ServerReply,
-  ServerStatus,
   WatchStream,
   NodeReply,
 } from "../../clerk/serverNode.js";
+import type { ServerStatus } from "../../proto/nodeStatus.js";
 import { noBytes } from "../../lib/bytes.js";
 import {
   OperationKind,
