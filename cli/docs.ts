@@ -6,7 +6,8 @@ import { resolvePackageFile } from "./packageFile.js";
 
 const description = `Prints a page of the documentation as Markdown, or one of its sections. Without
 PAGE, lists the pages and shows where they are installed. SECTION is a heading
-in lowercase with hyphens, as in "npx mprpc-raft docs cluster exit-codes".`;
+in lowercase with hyphens, as in "npx mprpc-raft docs cluster exit-codes".
+PAGE may also be a link from a guide, such as cluster.md#exit-codes.`;
 
 const notes = `Exit codes: 0 success; 2 usage error.`;
 
@@ -16,7 +17,9 @@ export const command: Command = {
   description,
   notes,
   async run(_values, operands, terminal) {
-    const [name, section] = operands;
+    // The pages link to each other as in "../reference/limits.md#section", so accept that form too.
+    const [link, section] = operands.flatMap((operand) => operand.split("#"));
+    const name = link?.replaceAll(/^(\.\.\/)?(guides\/)?|\.md$/g, "");
     const directory = resolvePackageFile("docs");
     const pages = readPages(directory);
     if (name === undefined) {
