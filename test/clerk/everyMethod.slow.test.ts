@@ -221,6 +221,8 @@ describe("without a quorum", () => {
     const scene = { clerk, key: "the-key", learner: 1, address: "127.0.0.1:2" };
     const error = (await applicationFunction(method, scene, { timeoutMs: 40 }))!;
     expect(error.message).toContain("needs a quorum (2 of 3 voters)");
+    expect(error.message).toContain("npx mprpc-raft docs troubleshooting no-leader");
+    expect(error.message).not.toContain("not the leader");
     expect(/may (have|still)/.test(error.message)).toBe(error.mayHaveHappened);
     if (name in keyMethods)
       for (const text of [error.key, error.message]) assert.include(text, "the-key");

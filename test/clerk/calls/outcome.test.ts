@@ -40,7 +40,7 @@ describe("mayHaveHappened", () => {
     const failure = getFailure(clerk.put("x", "1", { timeoutMs: 300 }));
     await clock.advance(300);
     expect(await failure).toMatchObject({ code: "TIMEOUT", mayHaveHappened: false });
-    expect((await failure).message).toContain("not the leader");
+    expect((await failure).message).toContain("node:1, node:2 reports no leader");
   });
 
   it("is true when an attempt is in flight at the deadline", async () => {
