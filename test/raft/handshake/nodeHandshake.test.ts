@@ -169,6 +169,11 @@ describe("the handshake rejects", () => {
     expect(node.callers).toEqual([]);
   });
 
+  test("a server that is still joining, without blaming the config file", async () => {
+    const { port } = await serve([new Listener(), handshakeOf(-1)]);
+    expect(await call(port, 0, 3)).toMatch(/found a node that has no ID yet: .* check its log$/);
+  });
+
   test("a server without a handshake", async () => {
     const { port, node } = await startNode(false);
     expect(await call(port)).toContain("UNAUTHENTICATED");
