@@ -1,5 +1,6 @@
 /** The order of writes, and batches of writes and gets, on real nodes. */
 import { AsyncLocalStorage } from "node:async_hooks";
+import { bytes } from "../support/bytes.js";
 import { randomBytes } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
 import { expect, test } from "vitest";
@@ -12,7 +13,7 @@ import { start, startProcess } from "../embed/instances.js";
 import { addUser, startSecured } from "../support/access.js";
 import { eventually } from "../support/eventually.js";
 import { closeAfterTest, startNodes } from "../support/fixtures.js";
-import { bytes, text } from "../support/inProcessCluster.js";
+import { text } from "../support/inProcessCluster.js";
 import { tempDir } from "../support/tempDir.js";
 
 const times = <T>(length: number, create: (at: number) => T): T[] =>

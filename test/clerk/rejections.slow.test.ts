@@ -1,5 +1,6 @@
 /** A rejected write neither delays the others nor hides a recorded outcome, at the leader or through a follower. */
 import { randomBytes } from "node:crypto";
+import { bytes } from "../support/bytes.js";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { Clerk, type ClerkError } from "../../clerk/index.js";
 import { RaftServerRpcUtil } from "../../clerk/raftServerRpcUtil.js";
@@ -12,7 +13,7 @@ import { callUnary } from "../../rpc/stub.js";
 import { addUser, changeAccess, startSecured } from "../support/access.js";
 import { eventually } from "../support/eventually.js";
 import { closeAfterTest } from "../support/fixtures.js";
-import { bytes, steadyLeader } from "../support/inProcessCluster.js";
+import { steadyLeader } from "../support/inProcessCluster.js";
 
 const grant = (prefix: string) => ({ prefix: bytes(prefix), read: true, write: true });
 

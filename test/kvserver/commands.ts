@@ -24,8 +24,6 @@ import {
 } from "../../proto/keyValueCodecs.js";
 import { encode } from "../support/encoding.js";
 
-export const bytes = (text: string): Uint8Array => new TextEncoder().encode(text);
-
 /** Creates a Put without a session, with `fields` overriding the defaults. */
 export function createOp(fields: Partial<Op>): Op {
   const numbers = { requestId: 0, firstUnfinished: 0, logTimeMs: 0 };

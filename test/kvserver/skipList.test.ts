@@ -1,4 +1,5 @@
 import * as fc from "fast-check";
+import { bytes } from "../support/bytes.js";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { ByteHash } from "../../kvserver/mvcc/byteHash.js";
 import { SkipList } from "../../kvserver/skipList.js";
@@ -10,7 +11,6 @@ import { drainCursor } from "../support/modelStore.js";
 import { Prng } from "../support/prng.js";
 import { getSampleSize } from "../support/thorough.js";
 
-const bytes = (text: string): Uint8Array => new TextEncoder().encode(text);
 const hex = (value: Uint8Array): string => Buffer.from(value).toString("hex");
 const hexOrNone = (value?: Uint8Array): string | undefined => value && hex(value);
 

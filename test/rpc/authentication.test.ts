@@ -1,5 +1,6 @@
 /** Tests per-connection authentication and the limit exemptions for privileged clients. */
 import { once } from "node:events";
+import { bytes } from "../support/bytes.js";
 import { connect, createServer, type AddressInfo, type Socket } from "node:net";
 import { join } from "node:path";
 import { describe, expect, onTestFinished, test } from "vitest";
@@ -20,7 +21,6 @@ import { HealthService } from "../../rpc/services/index.js";
 import { HealthMethods } from "../../rpc/services/gen/services.js";
 import { kvServerRpc_Stub, kvServerRpcMethods } from "../support/kvServerRpc.js";
 import {
-  bytes,
   connectKv,
   deferred,
   hold,

@@ -1,10 +1,11 @@
 /** Calls that are sent again, and the call option `parent`. */
 import { describe, expect, test } from "vitest";
+import { bytes } from "../support/bytes.js";
 import { interceptChannel, MprpcController, RpcError, RpcStatus } from "../../rpc/index.js";
 import { execute } from "../support/subprocess.js";
 import { echo, join, keys, retryOnce, startUpload } from "./requestSupport.js";
 import { collect, get, startFeed, texts, watch } from "./streamSupport.js";
-import { bytes, openChannel, text, until } from "./support.js";
+import { openChannel, text, until } from "./support.js";
 import { replyFrame, scriptedServer } from "./wireFrames.js";
 
 const unavailable = new RpcError(RpcStatus.UNAVAILABLE, "not now");

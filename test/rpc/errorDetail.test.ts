@@ -1,9 +1,10 @@
 import { expect, test } from "vitest";
+import { bytes } from "../support/bytes.js";
 import { RpcHeaderCodec } from "../../proto/index.js";
 import { GetArgsCodec, GetReplyCodec } from "../support/kvServerRpc.js";
 import { detail, findDetail, RpcError, RpcStatus, type ErrorDetail } from "../../rpc/index.js";
 import { collect, get, startFeed, texts, watch } from "./streamSupport.js";
-import { bytes, text } from "./support.js";
+import { text } from "./support.js";
 
 const full = (details: readonly ErrorDetail[], status: RpcStatus = RpcStatus.FAILED_PRECONDITION) =>
   new RpcError(status, "sold out", { details });

@@ -1,4 +1,5 @@
 import { afterEach, describe, expect, test, vi } from "vitest";
+import { bytes } from "../support/bytes.js";
 import { noBytes } from "../../lib/bytes.js";
 import { RpcReplyHeaderCodec } from "../../proto/index.js";
 import { GetReplyCodec } from "../support/kvServerRpc.js";
@@ -9,7 +10,6 @@ import { ByteWriter } from "../../rpc/byteWriter.js";
 import { parkedTimeoutMs } from "../../rpc/server/callRunner.js";
 import { bufferBytesInUse, collectGarbage } from "../support/memory.js";
 import {
-  bytes,
   connectKv,
   deferred,
   hold,

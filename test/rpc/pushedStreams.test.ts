@@ -1,4 +1,5 @@
 import { describe, expect, test } from "vitest";
+import { bytes } from "../support/bytes.js";
 import {
   RpcError,
   RpcStatus,
@@ -8,7 +9,7 @@ import {
   type StreamSource,
 } from "../../rpc/index.js";
 import { collect, get, startFeed, watch } from "./streamSupport.js";
-import { bytes, openChannel, settled, text, until } from "./support.js";
+import { openChannel, settled, text, until } from "./support.js";
 
 const message = (value: string | Uint8Array) => ({
   Value: typeof value === "string" ? bytes(value) : value,

@@ -1,8 +1,9 @@
 import { describe, expect, test } from "vitest";
+import { bytes } from "../support/bytes.js";
 import type { GetReply } from "../support/kvServerRpc.js";
 import { RpcError, RpcStatus, type MprpcController } from "../../rpc/index.js";
 import { hasTool } from "../support/tools.js";
-import { bytes, settled, text, until } from "./support.js";
+import { settled, text, until } from "./support.js";
 import { endless, startFeed, texts } from "./streamSupport.js";
 import { waitTimeoutMs } from "../support/eventually.js";
 import { tempDir } from "../support/tempDir.js";

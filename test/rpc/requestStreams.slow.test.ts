@@ -1,5 +1,6 @@
 /** Client-streaming and bidirectional calls, on both sides of a connection. */
 import { PassThrough } from "node:stream";
+import { bytes } from "../support/bytes.js";
 import { describe, expect, test } from "vitest";
 import { callUnary } from "../../rpc/stub.js";
 import { toRequestSource } from "../../rpc/client/requestSource.js";
@@ -13,7 +14,7 @@ import {
 import { echo, join, joinMethod, keys, startUpload, type Texts } from "./requestSupport.js";
 import { collect, endless, texts } from "./streamSupport.js";
 import { bufferBytesInUse } from "../support/memory.js";
-import { bytes, deferred, openChannel, rawClient, settled, text, until } from "./support.js";
+import { deferred, openChannel, rawClient, settled, text, until } from "./support.js";
 import { frame, readReplies } from "./wireFrames.js";
 import { rejectionOf } from "../support/rejection.js";
 

@@ -1,4 +1,5 @@
 import type { GetArgs, GetReply } from "../support/kvServerRpc.js";
+import { bytes } from "../support/bytes.js";
 import type {
   CallOptions,
   Interceptor,
@@ -14,7 +15,7 @@ import { streamsReplies } from "../../rpc/service.js";
 import { callUnary, settle } from "../../rpc/stub.js";
 import { callServerStream } from "../../rpc/messageStream.js";
 import { toRequestSource, type Requests } from "../../rpc/client/requestSource.js";
-import { bytes, serve } from "./support.js";
+import { serve } from "./support.js";
 import { methodsOf } from "./streamSupport.js";
 
 type Request = GetArgs.$Properties;

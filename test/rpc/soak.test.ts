@@ -1,9 +1,10 @@
 import { connect, createServer, type Socket } from "node:net";
+import { bytes } from "../support/bytes.js";
 import { expect, test } from "vitest";
 import { kvServerRpcMethods, type GetReply } from "../support/kvServerRpc.js";
 import { MprpcController, RpcStatus, type MprpcChannel } from "../../rpc/index.js";
 import { Prng } from "../support/prng.js";
-import { bytes, closeLater, openChannel, startProvider, text, until } from "./support.js";
+import { closeLater, openChannel, startProvider, text, until } from "./support.js";
 import { listenOnLoopback } from "../support/listen.js";
 
 /** `npm run soak -- rpc` sets SOAK_SECONDS. */

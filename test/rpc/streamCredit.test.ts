@@ -1,6 +1,7 @@
 import fc from "fast-check";
+import { bytes } from "../support/bytes.js";
 import { describe, expect, test } from "vitest";
-import { bytes, openChannel, rawClient, settled, text, until } from "./support.js";
+import { openChannel, rawClient, settled, text, until } from "./support.js";
 import { collect, endless, get, startFeed, watch } from "./streamSupport.js";
 import { feedFrame, readReplies, type ReplyFrame } from "./wireFrames.js";
 

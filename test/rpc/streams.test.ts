@@ -1,4 +1,5 @@
 import { PassThrough } from "node:stream";
+import { bytes } from "../support/bytes.js";
 import { describe, expect, test } from "vitest";
 import { MprpcController, RpcStatus } from "../../rpc/index.js";
 import { callServerStream } from "../../rpc/messageStream.js";
@@ -13,7 +14,7 @@ import {
   watch,
   watchAsUnary,
 } from "./streamSupport.js";
-import { bytes, deferred, openChannel, settled, text, until } from "./support.js";
+import { deferred, openChannel, settled, text, until } from "./support.js";
 
 describe("a stream", () => {
   test("delivers its messages in order, and ends", async () => {

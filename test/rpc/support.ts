@@ -1,4 +1,5 @@
 import { connect, createServer, type Server, type Socket } from "node:net";
+import { bytes } from "../support/bytes.js";
 import {
   kvServerRpc,
   kvServerRpc_Stub,
@@ -21,7 +22,6 @@ import { listenOnLoopback } from "../support/listen.js";
 
 export { closeAll, closeLater } from "../support/cleanup.js";
 
-export const bytes = (text: string): Uint8Array => Buffer.from(text);
 export const text = (value: Uint8Array): string => Buffer.from(value).toString();
 export const hex = (value: string): Buffer => Buffer.from(value, "hex");
 

@@ -5,9 +5,10 @@ import {
   type RpcHeader,
   type RpcReplyHeader,
 } from "../../proto/index.js";
+import { bytes } from "../support/bytes.js";
 import { GetArgsCodec, GetReplyCodec, type GetArgs } from "../support/kvServerRpc.js";
 import { ByteWriter } from "../../rpc/byteWriter.js";
-import { bytes, rawServer, type RawServer, type RawSocket } from "./support.js";
+import { rawServer, type RawServer, type RawSocket } from "./support.js";
 import { encode } from "../support/encoding.js";
 
 /** Encodes a request with an arbitrary header. */

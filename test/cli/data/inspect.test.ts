@@ -1,5 +1,6 @@
 /** Tests the read-only commands `list`, `dump` and `verify`. */
 import fc from "fast-check";
+import { latin1Bytes } from "../../support/bytes.js";
 import { readdir, readFile, rm, stat, writeFile } from "node:fs/promises";
 import path from "node:path";
 import { describe, expect, test } from "vitest";
@@ -13,7 +14,6 @@ import { MemoryDisk } from "../../support/memoryDisk.js";
 import { directory, flip, readRecords, segmentPath } from "../../raft/persister/support.js";
 
 import {
-  bytes,
   createSampleStore,
   parseFields,
   splitLines,
@@ -176,7 +176,7 @@ describe("dump", () => {
   test("never prints users and roles", async () => {
     const store = await Store.create();
     await store.put("a", "1");
-    await store.command(encodeAccess(5, 0, bytes("secret")));
+    await store.command(encodeAccess(5, 0, latin1Bytes("secret")));
     await store.snapshot();
     await store.close();
     const log = await run(store.disk, ["dump", directory]);

@@ -1,5 +1,6 @@
 /** Runs `mprpc-raft data recover`, which creates a new cluster after a permanent loss of quorum. */
 import { cp, readdir, rename, truncate } from "node:fs/promises";
+import { bytes } from "../../support/bytes.js";
 import path from "node:path";
 import { beforeAll, describe, expect, test } from "vitest";
 import { KeyValueMethods } from "../../../proto/index.js";
@@ -12,7 +13,6 @@ import { WalPersister } from "../../../raft/persister/walPersister.js";
 import { callServerStream } from "../../../rpc/messageStream.js";
 import type { CommandResult } from "../../support/terminal.js";
 import { eventually } from "../../support/eventually.js";
-import { bytes } from "../../support/inProcessCluster.js";
 import { save } from "../../raft/persister/support.js";
 import { run } from "../../cluster/backup/support.js";
 import { startNodes } from "../../support/fixtures.js";

@@ -1,5 +1,6 @@
 /** Tests `data export` and `restore`: a restore either restores all exported data or has no effect. */
 import { createHash } from "node:crypto";
+import { latin1Bytes } from "../../support/bytes.js";
 import fc from "fast-check";
 import { mkdir, readdir, rm, writeFile } from "node:fs/promises";
 import path from "node:path";
@@ -18,7 +19,7 @@ import { WalPersister } from "../../../raft/persister/walPersister.js";
 import { MemoryDisk } from "../../support/memoryDisk.js";
 import { directory, flip, readSnapshot } from "../../raft/persister/support.js";
 import { runInTerminal, type CommandResult } from "../../support/terminal.js";
-import { bytes, createSampleStore, type CommandOverrides, run, Store } from "./support.js";
+import { createSampleStore, type CommandOverrides, run, Store } from "./support.js";
 import { getSampleSize } from "../../support/thorough.js";
 import { tempDir } from "../../support/tempDir.js";
 
@@ -78,7 +79,8 @@ function readAsDocumented(backup: Uint8Array): {
   return { index: view.readBigUInt64LE(32), flags: view.readUInt32LE(48), revoked, pairs };
 }
 
-const pairOf = (key: string, value: string): string => `${hex(bytes(key))}=${hex(bytes(value))}`;
+const pairOf = (key: string, value: string): string =>
+  `${hex(latin1Bytes(key))}=${hex(latin1Bytes(value))}`;
 
 describe("export", () => {
   test("writes the snapshot's contents and warns about newer entries", async () => {
@@ -126,11 +128,11 @@ describe("export", () => {
 
   test("replaces a file only with --force", async () => {
     const { disk } = await createSampleStore();
-    disk.replace(file, bytes("precious"));
+    disk.replace(file, latin1Bytes("precious"));
     const rejected = await run(disk, ["export", directory, file]);
     expect(rejected).toMatchObject({ code: 1, out: "" });
     expect(rejected.err).toContain(`${file} already exists`);
-    expect(disk.contents(file)).toEqual(new Uint8Array(bytes("precious")));
+    expect(disk.contents(file)).toEqual(new Uint8Array(latin1Bytes("precious")));
     expect(await run(disk, ["export", directory, file, "--force"])).toMatchObject({ code: 0 });
     expect(readAsDocumented(disk.contents(file)).pairs).toHaveLength(2);
   });
@@ -153,14 +155,14 @@ describe("export", () => {
     "after %s keeps the old file and leaves no temporary file",
     async (errno) => {
       const { disk } = await createSampleStore();
-      disk.replace(file, bytes("precious"));
+      disk.replace(file, latin1Bytes("precious"));
       const before = disk.paths();
       disk.fault = (operation, at) =>
         operation === "write" && at.startsWith("/backups/") ? errno : null;
       const { code } = await run(disk, ["export", directory, file, "--force"]);
       expect(code).toBe(errno === "ENOSPC" ? 73 : 74);
       expect(disk.paths()).toEqual(before);
-      expect(disk.contents(file)).toEqual(new Uint8Array(bytes("precious")));
+      expect(disk.contents(file)).toEqual(new Uint8Array(latin1Bytes("precious")));
     },
   );
 
@@ -228,8 +230,8 @@ async function readAll(disk: MemoryDisk): Promise<Uint8Array> {
 describe("a backup", () => {
   test("is rejected after any bit flip or truncation", async () => {
     const disk = backupOf([
-      [bytes("a"), bytes("1")],
-      [bytes("b"), bytes("22")],
+      [latin1Bytes("a"), latin1Bytes("1")],
+      [latin1Bytes("b"), latin1Bytes("22")],
     ]);
     const whole = disk.contents(file);
     expect(hex(await readAll(disk))).toHaveLength(2 * (120 + 40 + 2 + 40 + 3));
@@ -250,8 +252,8 @@ describe("a backup", () => {
   test("holds values larger than its blocks", async () => {
     const value = new Uint8Array(700_000).map((_, i) => i);
     const disk = backupOf([
-      [bytes("a"), value],
-      [bytes("b"), value],
+      [latin1Bytes("a"), value],
+      [latin1Bytes("b"), value],
     ]);
     const { pairs } = readAsDocumented(disk.contents(file));
     expect(pairs).toEqual([pairOf("a", Buffer.from(value).toString("latin1")), expect.anything()]);
@@ -289,7 +291,9 @@ describe("restore", () => {
   }
 
   test("writes node 0 as the only voter of a new cluster, which continues the backup's log", async () => {
-    const { code, out, err } = await restoreBackup(backupOf([[bytes("a"), bytes("1")]]));
+    const { code, out, err } = await restoreBackup(
+      backupOf([[latin1Bytes("a"), latin1Bytes("1")]]),
+    );
     expect({ code, err }).toEqual({ code: 0, err: "" });
     expect(await created()).toEqual(["node0"]);
     const [, clusterId, revision] = /new cluster (\w{32}), at revision (\d+)/.exec(out)!;
@@ -375,7 +379,7 @@ describe("restore", () => {
   test("restores users and roles, so that a restore does not bypass access control", async () => {
     const store = await Store.create();
     const document = new Uint8Array(700_000).fill(9);
-    await store.command(encodeAccess(0, 0, bytes("old users")));
+    await store.command(encodeAccess(0, 0, latin1Bytes("old users")));
     await store.command(encodeAccess(0, 1, document));
     await store.put("a", "1");
     await store.snapshot();
@@ -387,7 +391,7 @@ describe("restore", () => {
     await persister.close();
     expect(machine.access.revision).toBe(2);
     expect(Buffer.from(machine.access.document).equals(document)).toBe(true);
-    expect(machine.get(bytes("a"))).toEqual(new Uint8Array(bytes("1")));
+    expect(machine.get(latin1Bytes("a"))).toEqual(new Uint8Array(latin1Bytes("1")));
   });
 
   test("rejects the format of a pre-release build, whatever its checksum", async () => {
@@ -420,7 +424,7 @@ describe("restore", () => {
 
   test("rejects a corrupt backup and leaves no directory", async () => {
     const pairs = Array.from({ length: 40 }, (_, i) => [
-      bytes(`key${String(i).padStart(2, "0")}`),
+      latin1Bytes(`key${String(i).padStart(2, "0")}`),
       new Uint8Array(30_000).fill(i),
     ]);
     const disk = backupOf(pairs as [Uint8Array, Uint8Array][]);
@@ -442,7 +446,7 @@ describe("restore", () => {
       await writeFile(path.join(dir, "b"), disk.contents(file));
       return run(null, ["verify", path.join(dir, "b")], { fs: nodeFs });
     };
-    const one = [bytes("k"), bytes("1")] as const;
+    const one = [latin1Bytes("k"), latin1Bytes("1")] as const;
     const disk = backupOf([one]);
     expect((await verify(disk)).out).toMatch(/^good .* 1 keys, .* as of entry 7/);
     disk.edit(file, (contents) => flip(contents, contents.length - 1));
@@ -451,14 +455,14 @@ describe("restore", () => {
   });
 
   test("rejects unsorted keys", async () => {
-    const one = [bytes("k"), bytes("1")] as const;
+    const one = [latin1Bytes("k"), latin1Bytes("1")] as const;
     const { code, err } = await restoreBackup(backupOf([one, one]));
     expect(code).toBe(65);
     expect(err).toContain("keys out of order");
   });
 
   test("leaves no directory when it is interrupted at any point", async () => {
-    const disk = backupOf([[bytes("a"), bytes("1")]]);
+    const disk = backupOf([[latin1Bytes("a"), latin1Bytes("1")]]);
     for (let polls = 1; ; polls++) {
       const outcome = await restoreBackup(disk, [], interruptedAt(polls));
       if (outcome.code === 0) break;

@@ -1,4 +1,5 @@
 import { mkdir } from "node:fs/promises";
+import { latin1Bytes } from "../../support/bytes.js";
 import path from "node:path";
 import { Etcd3 } from "etcd3";
 import { expect, onTestFinished, test, vi } from "vitest";
@@ -11,7 +12,7 @@ import { OperationKind, Outcome, type KvEntry } from "../../../proto/keyValue.js
 import { keepAliveMethod, watchMethod } from "../../../proto/keyValueCodecs.js";
 import { nodeFs } from "../../../lib/files/nodeFs.js";
 import { callServerStream } from "../../../rpc/messageStream.js";
-import { bytes, run } from "./support.js";
+import { run } from "./support.js";
 import { runInTerminal } from "../../support/terminal.js";
 import { closeAfterTest, startNodes } from "../../support/fixtures.js";
 import type { InProcessCluster } from "../../support/inProcessCluster.js";
@@ -19,14 +20,14 @@ import type { InProcessCluster } from "../../support/inProcessCluster.js";
 /** Returns the cluster's history ID. */
 async function historyOf(cluster: InProcessCluster): Promise<Uint8Array> {
   const watch = callServerStream(cluster.channel(0), watchMethod, {
-    ranges: [{ key: bytes("a") }],
+    ranges: [{ key: latin1Bytes("a") }],
   });
   for await (const { history } of watch) return history;
   throw new Error("the watch closed");
 }
 
 async function entryOf(cluster: InProcessCluster, key: string): Promise<KvEntry> {
-  return (await cluster.read({ reads: [{ key: bytes(key) }] })).results[0]!.entries[0]!;
+  return (await cluster.read({ reads: [{ key: latin1Bytes(key) }] })).results[0]!.entries[0]!;
 }
 
 /** Stops a single-node cluster and restores its data. Returns the new parent of the data directory. */
@@ -61,17 +62,19 @@ test("a key's TTL keeps running in a backup", async () => {
 
 test("a restored cluster keeps its versions, leases and sessions, and gets a new history id", async () => {
   const old = await startNodes(1);
-  const lease = bytes("lease");
+  const lease = latin1Bytes("lease");
   const hourMs = 3_600_000;
   await old.write({ operations: [{ kind: OperationKind.grant, lease, ttlMs: hourMs }] });
   for (const value of ["1", "2"])
-    await old.write({ operations: [{ key: bytes("a"), value: bytes(value), ttlMs: hourMs }] });
-  const clientId = bytes("client");
+    await old.write({
+      operations: [{ key: latin1Bytes("a"), value: latin1Bytes(value), ttlMs: hourMs }],
+    });
+  const clientId = latin1Bytes("client");
   await old.call(KeyValueMethods.OpenSession, { client_id: clientId });
-  const count = { kind: OperationKind.add, key: bytes("count"), number: 1 };
+  const count = { kind: OperationKind.add, key: latin1Bytes("count"), number: 1 };
   const add = { clientId, requestId: 1, firstUnfinished: 1, operations: [count] };
   const added = await old.write(add);
-  const { revision } = await old.write({ operations: [{ key: bytes("b"), lease }] });
+  const { revision } = await old.write({ operations: [{ key: latin1Bytes("b"), lease }] });
   const [before, history] = [await entryOf(old, "a"), await historyOf(old)];
 
   const restored = await startNodes(1, {}, { dataDir: await restoreFrom(old) });
@@ -86,9 +89,9 @@ test("a restored cluster keeps its versions, leases and sessions, and gets a new
   expect(await entryOf(restored, "count")).toMatchObject({ version: 1 });
   await restored.write({ operations: [{ kind: OperationKind.revoke, lease }] });
   expect(await entryOf(restored, "b")).toBeUndefined();
-  expect((await restored.write({ operations: [{ key: bytes("c") }] })).revision).toBeGreaterThan(
-    revision + 1e9,
-  );
+  expect(
+    (await restored.write({ operations: [{ key: latin1Bytes("c") }] })).revision,
+  ).toBeGreaterThan(revision + 1e9);
   expect(await restored.read({ revision })).toMatchObject({ outcome: Outcome.compacted });
   expect(await historyOf(restored)).not.toEqual(history);
 });
@@ -134,28 +137,28 @@ test("etcd clients see a new cluster ID after a restore", async () => {
 
 test("revisions are exact on both ports after a restore in 2097", async () => {
   const old = await startNodes(1);
-  await old.write({ operations: [{ key: bytes("a") }] });
+  await old.write({ operations: [{ key: latin1Bytes("a") }] });
   const clock = vi.spyOn(Date, "now").mockReturnValue(Date.UTC(2097, 0, 1) + 1);
   const dataDir = await restoreFrom(old).finally(() => clock.mockRestore());
   const first = 250 * (Date.UTC(2097, 0, 1) + 1 - Date.UTC(2026, 0, 1));
   const cluster = await startNodes(1, {}, { etcd: true, dataDir });
 
-  const clientId = bytes("client");
+  const clientId = latin1Bytes("client");
   await cluster.call(KeyValueMethods.OpenSession, { client_id: clientId });
-  const put = { clientId, requestId: 1, operations: [{ key: bytes("b") }] };
+  const put = { clientId, requestId: 1, operations: [{ key: latin1Bytes("b") }] };
   expect(await cluster.write(put)).toMatchObject({ revision: first + 1 });
   expect(await cluster.write(put)).toMatchObject({ revision: first + 1 });
 
   const etcd = closeAfterTest(new Caller(cluster.etcdAddresses[0]!));
-  expect(await etcd.call(KVDescriptor, "Put", { key: bytes("b") })).toMatchObject({
+  expect(await etcd.call(KVDescriptor, "Put", { key: latin1Bytes("b") })).toMatchObject({
     reply: { header: { revision: first + 2 } },
   });
   const kv = { create_revision: first + 1, mod_revision: first + 2 };
-  expect(await etcd.call(KVDescriptor, "Range", { key: bytes("b") })).toMatchObject({
+  expect(await etcd.call(KVDescriptor, "Range", { key: latin1Bytes("b") })).toMatchObject({
     reply: { kvs: [kv] },
   });
   const watch = etcd.stream(WatchDescriptor, "Watch");
-  watch.send({ create_request: { key: bytes("b"), start_revision: BigInt(first + 2) } });
+  watch.send({ create_request: { key: latin1Bytes("b"), start_revision: BigInt(first + 2) } });
   expect(await watch.next()).toMatchObject({ created: true });
   expect(await watch.next()).toMatchObject({ events: [{ kv }] });
 

@@ -1,4 +1,5 @@
 import { dataCommand } from "../../../cli/data.js";
+import { latin1Bytes } from "../../support/bytes.js";
 import type { StorageFs } from "../../../lib/files/storageFs.js";
 import type { Op } from "../../../kvserver/state/cpp/boostOp.js";
 import { KvStateMachine } from "../../../kvserver/state/kvStateMachine.js";
@@ -9,14 +10,12 @@ import { MemoryDisk } from "../../support/memoryDisk.js";
 import { runInTerminal, type CommandResult, type TestTerminal } from "../../support/terminal.js";
 import { open, save } from "../../raft/persister/support.js";
 
-export const bytes = (text: string): Uint8Array => Buffer.from(text, "latin1");
-
 export function put(key: Uint8Array, value: Uint8Array, fields: Partial<Op> = {}): Op {
   return {
     operation: "Put",
     key,
     value,
-    clientId: bytes("client"),
+    clientId: latin1Bytes("client"),
     requestId: 1,
     firstUnfinished: 0,
     logTimeMs: 0,
@@ -47,7 +46,7 @@ export class Store {
   }
 
   put(key: string, value: string): Promise<void> {
-    return this.putBytes(bytes(key), bytes(value));
+    return this.putBytes(latin1Bytes(key), latin1Bytes(value));
   }
 
   putBytes(key: Uint8Array, value: Uint8Array): Promise<void> {
@@ -99,7 +98,7 @@ export function unescape(word: string): Uint8Array {
   const text = word.replaceAll(/\\x([0-9a-f]{2})/g, (_, hex: string) =>
     String.fromCharCode(Number.parseInt(hex, 16)),
   );
-  return bytes(text);
+  return latin1Bytes(text);
 }
 
 /** Parses a line of `dump` output into fields. */

@@ -1,5 +1,6 @@
 /** Tests the promise of decision 004: a restart replays about as much as it loads, whenever the node is killed. */
 import { setImmediate } from "node:timers/promises";
+import { bytes } from "../../support/bytes.js";
 import { expect, onTestFinished, test } from "vitest";
 import { SnapshotTaker } from "../../../cluster/replica/snapshotTaker.js";
 import { kvDefaults } from "../../../kvserver/options.js";
@@ -8,7 +9,7 @@ import { realEnvironment } from "../../../lib/environment.js";
 import { silentLogger } from "../../../lib/logger.js";
 import { Snapshots } from "../../../raft/driver/snapshots.js";
 import { raftDefaults } from "../../../raft/options.js";
-import { bytes, createWrite, machineOfVersion2 } from "../../kvserver/commands.js";
+import { createWrite, machineOfVersion2 } from "../../kvserver/commands.js";
 import { open, save } from "../../raft/persister/support.js";
 import { MemoryDisk } from "../../support/memoryDisk.js";
 

@@ -1,4 +1,5 @@
 import { expect, test } from "vitest";
+import { bytes } from "../../support/bytes.js";
 import { kvDefaults } from "../../../kvserver/options.js";
 import {
   snapshotIsDue,
@@ -10,7 +11,7 @@ import { restoreState } from "../../../kvserver/state/stateRestore.js";
 import { silentLogger } from "../../../lib/logger.js";
 import { Target } from "../../../proto/keyValue.js";
 import type { Raft } from "../../../raft/raft.js";
-import { bytes, createWrite, machineOfVersion2 } from "../../kvserver/commands.js";
+import { createWrite, machineOfVersion2 } from "../../kvserver/commands.js";
 
 const options = { ...kvDefaults, snapshotLogBytes: 1_000 };
 

@@ -1,11 +1,11 @@
 import { expect, test } from "vitest";
+import { latin1Bytes } from "../../support/bytes.js";
 import { SkipList } from "../../../kvserver/skipList.js";
 import type { Cursor, Version } from "../../../kvserver/mvcc/versionedStore.js";
 import { endOfKeys, type Range } from "../../../proto/keyValue.js";
 import { Prng } from "../../support/prng.js";
 import { getSampleSize } from "../../support/thorough.js";
 
-const bytes = (text: string): Uint8Array => Buffer.from(text, "latin1");
 const textOf = (value: Uint8Array): string => Buffer.from(value).toString("latin1");
 const keyOf = (n: number): string => `key${String(n).padStart(4, "0")}`;
 const keys = 1_500;
@@ -45,12 +45,12 @@ class BusyStore {
     const name = this.key();
     const { revision } = this.list;
     if (this.#prng.chance(0.3)) {
-      this.list.delete(bytes(name));
+      this.list.delete(latin1Bytes(name));
       this.#pairs.delete(name);
     } else {
       const length = lengths[Math.floor(revision / writesOfOneLength) % lengths.length]!;
-      const value = bytes(`${name}@${revision}`.padEnd(length + this.#prng.int(0, 40), "."));
-      this.list.put(bytes(name), value);
+      const value = latin1Bytes(`${name}@${revision}`.padEnd(length + this.#prng.int(0, 40), "."));
+      this.list.put(latin1Bytes(name), value);
       this.#pairs.set(name, describe(value));
     }
     if (this.list.commit() % 100 === 0) this.past.set(this.list.revision, this.pairs);
@@ -138,8 +138,8 @@ test("slow readers see a consistent view while the store's memory is compacted",
     for (let revision = 0; revision < revisions; revision++) {
       store.write();
       if (revision < keys) continue;
-      const end = prng.chance(0.5) ? endOfKeys : bytes(store.key());
-      range ??= rangeReader(store, prng, { key: bytes(store.key()), end });
+      const end = prng.chance(0.5) ? endOfKeys : latin1Bytes(store.key());
+      range ??= rangeReader(store, prng, { key: latin1Bytes(store.key()), end });
       if (!range.read()) {
         range.check();
         range = null;

@@ -1,4 +1,5 @@
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
+import { bytes } from "../../support/bytes.js";
 import {
   endOfKeys,
   OperationKind,
@@ -26,7 +27,6 @@ import { eventually } from "../../support/eventually.js";
 import { createNodeIdentity } from "../../support/nodeIdentity.js";
 import { snapshotState } from "../../../kvserver/state/stateSnapshot.js";
 import { noBytes } from "../../../lib/bytes.js";
-import { bytes } from "../commands.js";
 import { connection, SecuredServer, getTestToken, type Change } from "./securedServer.js";
 
 let store: SecuredServer;

@@ -1,5 +1,6 @@
 /** Tests reads that any node can serve. */
 import path from "node:path";
+import { bytes } from "../../support/bytes.js";
 import { expect, test } from "vitest";
 import { Outcome, type KvReply, type ReadRequest } from "../../../proto/keyValue.js";
 import { watchMethod, type Init } from "../../../proto/keyValueCodecs.js";
@@ -7,7 +8,7 @@ import { callServerStream } from "../../../rpc/messageStream.js";
 import { nodeFs } from "../../../lib/files/nodeFs.js";
 import { eventually } from "../../support/eventually.js";
 import { run } from "../../cluster/backup/support.js";
-import { bytes, text, type InProcessCluster } from "../../support/inProcessCluster.js";
+import { text, type InProcessCluster } from "../../support/inProcessCluster.js";
 import { startNodes } from "../../support/fixtures.js";
 
 let cluster: InProcessCluster;

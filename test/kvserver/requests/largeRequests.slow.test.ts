@@ -1,5 +1,6 @@
 /** Requests that run in several steps, or reach a limit, through the `Store` of a single node. */
 import { afterEach, describe, expect, test, vi } from "vitest";
+import { bytes } from "../../support/bytes.js";
 import type { KvOptions } from "../../../kvserver/options.js";
 import { PendingRequests } from "../../../cluster/replica/pendingRequests.js";
 import { restoreState } from "../../../kvserver/state/stateRestore.js";
@@ -11,7 +12,6 @@ import type { CallOrigin } from "../../../rpc/mprpcController.js";
 import { eventually, waitTimeoutMs } from "../../support/eventually.js";
 import { bufferBytesInUse } from "../../support/memory.js";
 import { connection, SecuredServer } from "./securedServer.js";
-import { bytes } from "../commands.js";
 import { getErr } from "../testServer.js";
 import { StoreClient } from "./storeClient.js";
 

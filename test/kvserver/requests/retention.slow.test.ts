@@ -1,4 +1,5 @@
 import { afterEach, expect, onTestFinished, test, vi } from "vitest";
+import { bytes } from "../../support/bytes.js";
 import { command as doctor } from "../../../cli/doctor.js";
 import { command as history } from "../../../cli/history.js";
 import { diagnose } from "../../../cluster/admin/diagnosis/diagnosis.js";
@@ -12,7 +13,7 @@ import { addUser, startSecured } from "../../support/access.js";
 import { eventually } from "../../support/eventually.js";
 import { closeAfterTest, startNodes } from "../../support/fixtures.js";
 import { freePorts } from "../../support/freePorts.js";
-import { bytes, InProcessCluster, steadyLeader } from "../../support/inProcessCluster.js";
+import { InProcessCluster, steadyLeader } from "../../support/inProcessCluster.js";
 import { outputOf, runInTerminal } from "../../support/terminal.js";
 
 afterEach(() => void vi.restoreAllMocks());

@@ -1,4 +1,5 @@
 import * as fc from "fast-check";
+import { bytes } from "../../support/bytes.js";
 import { afterEach, beforeEach, expect, test } from "vitest";
 import {
   endOfKeys,
@@ -9,7 +10,6 @@ import {
   type WriteRequest,
 } from "../../../proto/keyValue.js";
 import { keepAliveMethod, type Init } from "../../../proto/keyValueCodecs.js";
-import { bytes } from "../commands.js";
 import type { CallOrigin } from "../../../rpc/mprpcController.js";
 import { SecuredServer } from "./securedServer.js";
 import { getSampleSize } from "../../support/thorough.js";

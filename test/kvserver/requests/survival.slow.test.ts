@@ -1,5 +1,6 @@
 /** Tests that state survives leader changes, full restarts and snapshot installation on real nodes. */
 import { afterAll, beforeAll, expect, test } from "vitest";
+import { bytes } from "../../support/bytes.js";
 import { KeyValueMethods } from "../../../proto/index.js";
 import {
   OperationKind,
@@ -10,7 +11,7 @@ import {
 } from "../../../proto/keyValue.js";
 import type { Init } from "../../../proto/keyValueCodecs.js";
 import { eventually } from "../../support/eventually.js";
-import { bytes, InProcessCluster, text } from "../../support/inProcessCluster.js";
+import { InProcessCluster, text } from "../../support/inProcessCluster.js";
 
 // Frequent snapshots, so that a node that was down needs one to catch up.
 const settings = { snapshotLogBytes: 10_000, trailingEntries: 10 };

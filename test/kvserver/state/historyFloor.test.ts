@@ -1,4 +1,5 @@
 import { expect, test } from "vitest";
+import { bytes } from "../../support/bytes.js";
 import { encodeHistoryEntry } from "../../../kvserver/state/log/entries.js";
 import { KvStateMachine } from "../../../kvserver/state/kvStateMachine.js";
 import { restoreState } from "../../../kvserver/state/stateRestore.js";
@@ -6,7 +7,7 @@ import { snapshotState } from "../../../kvserver/state/stateSnapshot.js";
 import { KiB, MiB, noBytes } from "../../../lib/bytes.js";
 import { OperationKind } from "../../../proto/keyValue.js";
 import { replicated } from "../../../proto/limits.js";
-import { bytes, createCommand, createWrite, machineOfVersion2, stateDigest } from "../commands.js";
+import { createCommand, createWrite, machineOfVersion2, stateDigest } from "../commands.js";
 
 const retention = { maxAgeMs: 1_000, maxBytes: MiB, limitBytes: 24 * KiB };
 /** Enough writes to fill the history three times. */

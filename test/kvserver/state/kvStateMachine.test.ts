@@ -1,4 +1,5 @@
 import * as fc from "fast-check";
+import { bytes } from "../../support/bytes.js";
 import { describe, expect, test } from "vitest";
 import { Outcome } from "../../../proto/keyValue.js";
 import { mixedNoop } from "../../../kvserver/state/cpp/opEntries.js";
@@ -7,7 +8,7 @@ import { ArchiveError } from "../../../kvserver/state/cpp/boostArchive.js";
 import { unpackOutcome } from "../../../kvserver/state/packedOutcome.js";
 import { KvStateMachine } from "../../../kvserver/state/kvStateMachine.js";
 import { replicated } from "../../../proto/limits.js";
-import { bytes, createCommand, noLimits, stateDigest } from "../commands.js";
+import { createCommand, noLimits, stateDigest } from "../commands.js";
 
 const command: typeof createCommand = (fields, codec) =>
   createCommand({ clientId: bytes("client"), ...fields }, codec);

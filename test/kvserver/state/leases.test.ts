@@ -6,8 +6,6 @@ import { KvStateMachine } from "../../../kvserver/state/kvStateMachine.js";
 import type { Version } from "../../../kvserver/mvcc/versionedStore.js";
 import { ModelStore } from "../../support/modelStore.js";
 
-const bytes = (text: string) => Buffer.from(text);
-
 /** A store with its leases, as the state machine uses them. */
 class LeasedStore {
   readonly leases: LeaseTable;
@@ -20,7 +18,7 @@ class LeasedStore {
   }
 
   put(key: string, lease = 0): void {
-    this.data.put(bytes(key), bytes("value"), lease);
+    this.data.put(Buffer.from(key), Buffer.from("value"), lease);
     this.data.commit();
   }
 
@@ -32,7 +30,7 @@ class LeasedStore {
   expire(timeMs: number, ...ids: string[]): string[] {
     const before = this.data.revision;
     runToEnd(this.leases.expireKeys(timeMs, this.data));
-    runToEnd(this.leases.renewAndExpire(ids.map(bytes), timeMs, this.data));
+    runToEnd(this.leases.renewAndExpire(ids.map(Buffer.from), timeMs, this.data));
     this.data.commit();
     const changes = this.data.changes(before);
     const keys: string[] = [];
@@ -62,7 +60,10 @@ class LeasedStore {
   /** Groups the keys by creation revision. */
   #byCreation(): Iterable<Version[]> {
     const found = new Map<number, Version[]>();
-    const all = this.data.range({ key: bytes(""), end: Uint8Array.of(0) }, this.data.revision);
+    const all = this.data.range(
+      { key: Buffer.from(""), end: Uint8Array.of(0) },
+      this.data.revision,
+    );
     for (let entry = all.next(); entry; entry = all.next())
       found.set(entry.createRevision, [...(found.get(entry.createRevision) ?? []), entry]);
     return [...found].sort(([a], [b]) => a - b).map(([, entries]) => entries);
@@ -80,7 +81,7 @@ test("a key with a TTL is deleted at its deadline, not earlier", () => {
 test.each([
   ["is written without a TTL", (store: LeasedStore) => store.put("a")],
   ["gets a longer TTL", (store: LeasedStore) => store.putFor("a", 5000)],
-  ["is deleted", (store: LeasedStore) => void store.data.delete(bytes("a"))],
+  ["is deleted", (store: LeasedStore) => void store.data.delete(Buffer.from("a"))],
 ])("the original TTL no longer applies once the key %s", (_, change) => {
   const store = new LeasedStore();
   store.putFor("a", 1000);
@@ -92,7 +93,7 @@ test.each([
 test("an append keeps the TTL", () => {
   const store = new LeasedStore();
   store.putFor("a", 1000);
-  store.data.append(bytes("a"), bytes("b"), 100);
+  store.data.append(Buffer.from("a"), Buffer.from("b"), 100);
   store.data.commit();
   expect(store.expire(1000)).toEqual(["a"]);
 });
@@ -110,26 +111,26 @@ test("one revision expires a bounded number of keys, even if all have the same d
 test("keys created by one write expire together, in key order", () => {
   const store = new LeasedStore(2);
   for (const key of ["c", "a", "b"])
-    store.data.put(bytes(key), bytes("value"), store.leases.createPrivate(10, 0));
+    store.data.put(Buffer.from(key), Buffer.from("value"), store.leases.createPrivate(10, 0));
   store.data.commit();
   expect(store.expire(10)).toEqual(["a", "b", "c"]);
 });
 
 test("a shared lease expires with all its keys", () => {
   const store = new LeasedStore();
-  const lease = store.leases.grant(bytes("L"), 1000, 0);
+  const lease = store.leases.grant(Buffer.from("L"), 1000, 0);
   for (const key of ["b", "a", "c", "other"]) store.put(key, lease);
   store.put("other");
-  expect(store.leases.find(bytes("L"))).toBe(lease);
+  expect(store.leases.find(Buffer.from("L"))).toBe(lease);
   expect(store.leases.keyCount(lease)).toBe(3);
   runToEnd(store.leases.end(lease, store.data));
-  expect(store.leases.find(bytes("L"))).toBe(0);
+  expect(store.leases.find(Buffer.from("L"))).toBe(0);
   expect(store.data.size).toBe(1);
 });
 
 test("a shared lease expires one TTL after its last renewal", () => {
   const store = new LeasedStore();
-  store.put("a", store.leases.grant(bytes("L"), 1000, 0));
+  store.put("a", store.leases.grant(Buffer.from("L"), 1000, 0));
   expect(store.expire(999, "L", "unknown")).toEqual([]);
   expect(store.expire(1998)).toEqual([]);
   expect(store.expire(1999)).toEqual(["a"]);
@@ -137,25 +138,25 @@ test("a shared lease expires one TTL after its last renewal", () => {
 
 test("an entry does not expire a lease that it renews", () => {
   const store = new LeasedStore();
-  for (const id of ["L", "M"]) store.put(id, store.leases.grant(bytes(id), 1000, 0));
+  for (const id of ["L", "M"]) store.put(id, store.leases.grant(Buffer.from(id), 1000, 0));
   expect(store.expire(5000, "L")).toEqual(["M"]);
 });
 
 test("an id can be granted again after its lease has expired", () => {
   const store = new LeasedStore();
-  store.put("a", store.leases.grant(bytes("L"), 1000, 0));
+  store.put("a", store.leases.grant(Buffer.from("L"), 1000, 0));
   store.expire(1000);
-  store.put("b", store.leases.grant(bytes("L"), 1000, 1000, 0, "ada"));
+  store.put("b", store.leases.grant(Buffer.from("L"), 1000, 1000, 0, "ada"));
   expect(store.expire(1000)).toEqual([]);
-  expect(store.leases.getOwner(store.leases.find(bytes("L")))).toBe("ada");
+  expect(store.leases.getOwner(store.leases.find(Buffer.from("L")))).toBe("ada");
   expect(store.expire(2000)).toEqual(["b"]);
 });
 
 test("a large lease expires in bounded steps, in key order and in one revision", () => {
   const { leases, data } = new KvStateMachine();
-  const lease = leases.grant(bytes("L"), 1000, 0);
+  const lease = leases.grant(Buffer.from("L"), 1000, 0);
   const keys = Array.from({ length: 20_000 }, (_, i) => `${(i * 7919) % 20_000}`);
-  for (const key of keys) data.put(bytes(key), bytes(""), lease);
+  for (const key of keys) data.put(Buffer.from(key), Buffer.from(""), lease);
   const revision = data.commit();
   const deleted: string[] = [];
   let visits = 0;
@@ -182,16 +183,16 @@ test("the deadline of a lease with the maximum TTL is representable", () => {
 
 test("a snapshot holds the leases as they were when it was taken", () => {
   const store = new LeasedStore();
-  const lease = store.leases.grant(bytes("L"), 1000, 5, 0, "zoë");
+  const lease = store.leases.grant(Buffer.from("L"), 1000, 5, 0, "zoë");
   const own = store.leases.createPrivate(700, 5);
   store.put("a", own);
   const snapshot = store.leases.snapshot();
   runToEnd(store.leases.end(lease, store.data));
-  store.data.delete(bytes("a"));
+  store.data.delete(Buffer.from("a"));
   store.putFor("b", 9);
-  store.leases.grant(bytes("M"), 9, 9);
+  store.leases.grant(Buffer.from("M"), 9, 9);
   expect([...snapshot.shared]).toEqual([
-    { id: Uint8Array.from(bytes("L")), owner: "zoë", ttlMs: 1000, deadlineMs: 1005 },
+    { id: Uint8Array.from(Buffer.from("L")), owner: "zoë", ttlMs: 1000, deadlineMs: 1005 },
   ]);
   expect(snapshot.referenceTo(lease)).toBe(-1);
   expect(snapshot.referenceTo(own)).toBe(705);
@@ -200,7 +201,7 @@ test("a snapshot holds the leases as they were when it was taken", () => {
 
 test("a snapshot with a duplicate or unknown lease is rejected", () => {
   const { leases } = new LeasedStore();
-  const record = { id: bytes("L"), owner: "", ttlMs: 1, deadlineMs: 1 };
+  const record = { id: Buffer.from("L"), owner: "", ttlMs: 1, deadlineMs: 1 };
   expect([leases.restoreShared(record), leases.restoreShared(record)]).toEqual([true, false]);
   expect([leases.restoreReference(-1) > 0, leases.restoreReference(-2)]).toEqual([true, -1]);
 });
@@ -229,14 +230,14 @@ function run(store: LeasedStore, timeMs: number, what: Step): string[] {
       store.putFor(what.key, what.ttlMs, timeMs);
       return [];
     case "put with lease":
-      store.put(what.key, store.leases.find(bytes(what.id)));
+      store.put(what.key, store.leases.find(Buffer.from(what.id)));
       return [];
     case "grant":
-      if (store.leases.find(bytes(what.id)) === 0)
-        store.leases.grant(bytes(what.id), what.ttlMs, timeMs);
+      if (store.leases.find(Buffer.from(what.id)) === 0)
+        store.leases.grant(Buffer.from(what.id), what.ttlMs, timeMs);
       return [];
     case "delete":
-      store.data.delete(bytes(what.key));
+      store.data.delete(Buffer.from(what.key));
       store.data.commit();
       return [];
     case "expire":

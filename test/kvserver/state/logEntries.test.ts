@@ -1,4 +1,5 @@
 import { expect, test } from "vitest";
+import { bytes } from "../../support/bytes.js";
 import { storageExitCode } from "../../../cli/server/storageExitCode.js";
 import { UnknownCommandError } from "../../../cluster/commandHead.js";
 import {
@@ -10,13 +11,7 @@ import { KvStateMachine } from "../../../kvserver/state/kvStateMachine.js";
 import { unpackOutcome } from "../../../kvserver/state/packedOutcome.js";
 import { Outcome, type KvOperation, type WriteRequest } from "../../../proto/keyValue.js";
 import type { Init } from "../../../proto/keyValueCodecs.js";
-import {
-  bytes,
-  createLeaseEntry,
-  createWrite,
-  machineOfVersion2,
-  stateDigest,
-} from "../commands.js";
+import { createLeaseEntry, createWrite, machineOfVersion2, stateDigest } from "../commands.js";
 
 const put = (operation: Init<KvOperation>): Init<WriteRequest> => ({ operations: [operation] });
 

@@ -1,4 +1,5 @@
 import * as fc from "fast-check";
+import { bytes } from "../../support/bytes.js";
 import { describe, expect, test } from "vitest";
 import { runToEnd, type Job } from "../../../lib/scheduler.js";
 import { noBytes } from "../../../lib/bytes.js";
@@ -26,7 +27,7 @@ import { writeResultEntry } from "../../../proto/keyValueCodecs.js";
 import { createRead } from "../../../proto/keyValueParts.js";
 import { SkipList } from "../../../kvserver/skipList.js";
 import { ModelStore } from "../../support/modelStore.js";
-import { bytes, decodedResults, noLimits } from "../commands.js";
+import { decodedResults, noLimits } from "../commands.js";
 import { emptyPut } from "../../support/linearizability/revisions/handMade.js";
 
 const readOf = (fields: Partial<RangeRead>): RangeRead => ({

@@ -1,4 +1,5 @@
 import * as fc from "fast-check";
+import { bytes } from "../../support/bytes.js";
 import { describe, expect, test } from "vitest";
 import type { Op } from "../../../kvserver/state/cpp/boostOp.js";
 import { SnapshotFormatError } from "../../../cluster/rawStateMachine.js";
@@ -11,7 +12,7 @@ import { KvStateMachine } from "../../../kvserver/state/kvStateMachine.js";
 import { restoreState } from "../../../kvserver/state/stateRestore.js";
 import { snapshotState, chunkBytes } from "../../../kvserver/state/stateSnapshot.js";
 import { replicated } from "../../../proto/limits.js";
-import { bytes, createCommand, stateDigest } from "../commands.js";
+import { createCommand, stateDigest } from "../commands.js";
 import { getSampleSize } from "../../support/thorough.js";
 
 function apply(machine: KvStateMachine, fields: Partial<Op>): void {

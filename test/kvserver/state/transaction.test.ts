@@ -1,4 +1,5 @@
 import { describe, expect, test } from "vitest";
+import { bytes } from "../../support/bytes.js";
 import { unpackOutcome, unpackRevision } from "../../../kvserver/state/packedOutcome.js";
 import { Output } from "../../../kvserver/state/results.js";
 import type { KvStateMachine } from "../../../kvserver/state/kvStateMachine.js";
@@ -18,7 +19,6 @@ import { writeResultEntry, type Init } from "../../../proto/keyValueCodecs.js";
 import { toReceivedWrite } from "../../../proto/writeRequestCodec.js";
 import { replicated } from "../../../proto/limits.js";
 import {
-  bytes,
   createWrite,
   decodedResults,
   evaluate,

@@ -1,5 +1,6 @@
 /** Checks random transactions against the reference model, on replicas that differ in everything but their log. */
 import assert from "node:assert/strict";
+import { bytes } from "../../support/bytes.js";
 import * as fc from "fast-check";
 import { test } from "vitest";
 import { unrestrictedUser } from "../../../kvserver/state/users/users.js";
@@ -33,7 +34,6 @@ import { toReceivedWrite } from "../../../proto/writeRequestCodec.js";
 import type { ExpectedResult } from "../../support/linearizability/revisions/transactionModel.js";
 import { getSampleSize, isThorough } from "../../support/thorough.js";
 import {
-  bytes,
   createLeaseEntry,
   createWrite,
   decodedResults,

@@ -1,4 +1,5 @@
 import { noAccessRecord, type AccessRecord } from "../../../kvserver/state/users/accessDocument.js";
+import { bytes } from "../../support/bytes.js";
 import { SkipList } from "../../../kvserver/skipList.js";
 import { LeaseTable } from "../../../kvserver/state/leases.js";
 import { unrestrictedUser } from "../../../kvserver/state/users/users.js";
@@ -21,7 +22,6 @@ import type { RaftRole } from "../../../raft/core/index.js";
 import { VirtualClock } from "../../support/virtualClock.js";
 import { encode } from "../../support/encoding.js";
 
-export const bytes = (text: string): Uint8Array => new TextEncoder().encode(text);
 const text = (value: Uint8Array): string => new TextDecoder().decode(value);
 
 export const historyId = bytes("history 1");

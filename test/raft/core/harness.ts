@@ -13,6 +13,7 @@ import {
   type RequestVote,
   type RequestVoteReply,
 } from "../../../raft/core/index.js";
+import { bytes } from "../../support/bytes.js";
 
 /* Drives a single Raft core: tests feed it input and inspect its output. Node 0 is the node under test by default. */
 
@@ -274,10 +275,6 @@ export function deliverReply(core: RaftCore, out: OutgoingRequest, reply: Reply 
   } else if (out.request.type === "RequestVote" && reply?.type === "RequestVoteReply") {
     core.requestVoteReplied(out.to, out.request, reply);
   }
-}
-
-export function bytes(text: string): Uint8Array {
-  return new TextEncoder().encode(text);
 }
 
 /** Creates entries with the given terms, starting at index `first`. */

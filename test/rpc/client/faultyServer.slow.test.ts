@@ -1,4 +1,5 @@
 import { describe, expect, test } from "vitest";
+import { bytes } from "../../support/bytes.js";
 import { RpcReplyHeaderCodec } from "../../../proto/index.js";
 import { GetReplyCodec, kvServerRpc_Stub } from "../../support/kvServerRpc.js";
 import { maxRetiredConnections } from "../../../rpc/mprpcChannel.js";
@@ -6,7 +7,6 @@ import { ByteWriter } from "../../../rpc/byteWriter.js";
 import { goAwayFlag, replyPingFlag } from "../../../rpc/frames/framing.js";
 import { bufferBytesInUse } from "../../support/memory.js";
 import {
-  bytes,
   closeLater,
   connectKv,
   openChannel,

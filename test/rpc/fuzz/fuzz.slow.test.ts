@@ -11,17 +11,16 @@ import { readStream } from "./wireModel.js";
 import { getSampleSize } from "../../support/thorough.js";
 import { closeLater } from "../../support/cleanup.js";
 
-const bytes = (text: string): Buffer => Buffer.from(text);
-const getArgs = new ByteWriter().byte(0x0a).bytes(bytes("key")).finish();
+const getArgs = new ByteWriter().byte(0x0a).bytes(Buffer.from("key")).finish();
 const getReply = new ByteWriter()
   .byte(0x0a)
-  .bytes(bytes("OK"))
+  .bytes(Buffer.from("OK"))
   .byte(0x12)
-  .bytes(bytes("key"))
+  .bytes(Buffer.from("key"))
   .finish();
 
 function get(header: RpcHeader.$Properties): Buffer {
-  const names = { service_name: bytes("kvServerRpc"), method_name: bytes("Get") };
+  const names = { service_name: Buffer.from("kvServerRpc"), method_name: Buffer.from("Get") };
   return frame({ ...names, ...header }, getArgs);
 }
 
@@ -70,7 +69,7 @@ test.each<[string, Buffer, Buffer, string]>([
   [
     "the reply to another call",
     get({ call_id: 7 }),
-    replyFrame({ call_id: 7 }, bytes("x")),
+    replyFrame({ call_id: 7 }, Buffer.from("x")),
     "ended with status 0",
   ],
   [
@@ -98,7 +97,7 @@ test.each<[string, Buffer, Buffer, string]>([
     "unexpected message",
   ],
   ["a v1 reply to a v2 call", get({ call_id: 7 }), getReply, "can't be parsed"],
-  ["a wrong v1 reply", kvFrame("Get", 0, getArgs), bytes("x"), "v1 replies"],
+  ["a wrong v1 reply", kvFrame("Get", 0, getArgs), Buffer.from("x"), "v1 replies"],
   ["the correct v1 reply", kvFrame("Get", 0, getArgs), getReply, "nothing"],
 ])("findFault classifies %s", (_name, requests, replies, fault) => {
   const found = findFault(predict(requests, limits), replies);

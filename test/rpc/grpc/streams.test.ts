@@ -1,11 +1,12 @@
 import { once } from "node:events";
+import { bytes } from "../../support/bytes.js";
 import { connect } from "node:http2";
 import { createConnection } from "node:net";
 import { status } from "@grpc/grpc-js";
 import { expect, test } from "vitest";
 import { joinMethod, keys, Upload, type Texts } from "../requestSupport.js";
 import { endless, Feed, texts, watchMethod } from "../streamSupport.js";
-import { bytes, closeLater, deferred, settled, until } from "../support.js";
+import { closeLater, deferred, settled, until } from "../support.js";
 import { encoded, framed, GrpcClient, postTo, readAll, startGrpc } from "./support.js";
 
 async function startFeed(options = {}) {

@@ -1,4 +1,5 @@
 import { once } from "node:events";
+import { bytes } from "../../support/bytes.js";
 import { connect, type ClientHttp2Stream } from "node:http2";
 import { credentials } from "@grpc/grpc-js";
 import { describe, expect, test, vi } from "vitest";
@@ -9,7 +10,7 @@ import { hasOpenssl } from "../../support/certificates.js";
 import { sharePki } from "../../support/fixtures.js";
 import { openHttp, requestHttp, type HttpOptions } from "../../support/httpClient.js";
 import { GrpcClient } from "../grpc/support.js";
-import { bytes, closeLater, deferred, rawClient, settled, text, until } from "../support.js";
+import { closeLater, deferred, rawClient, settled, text, until } from "../support.js";
 import { start, waitForCancel } from "./support.js";
 import { realEnvironment } from "../../../lib/environment.js";
 import { scheduler } from "../../../rpc/connection/threadScheduler.js";

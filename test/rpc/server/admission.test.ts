@@ -1,4 +1,5 @@
 import { once } from "node:events";
+import { bytes } from "../../support/bytes.js";
 import { connect, type ClientHttp2Session, type IncomingHttpHeaders } from "node:http2";
 import { describe, expect, test } from "vitest";
 import { KiB, MiB } from "../../../lib/bytes.js";
@@ -16,7 +17,7 @@ import {
 import { unauthenticatedLimits } from "../../../rpc/server/admission.js";
 import { encode } from "../../support/encoding.js";
 import { framed, postTo } from "../grpc/support.js";
-import { bytes, closeLater, rawClient, serve, settled, until, type RawSocket } from "../support.js";
+import { closeLater, rawClient, serve, settled, until, type RawSocket } from "../support.js";
 import { frame, readReplies } from "../wireFrames.js";
 
 const { OK, UNAUTHENTICATED, RESOURCE_EXHAUSTED, INVALID_ARGUMENT } = RpcStatus;

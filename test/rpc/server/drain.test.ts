@@ -1,17 +1,9 @@
 import { describe, expect, test } from "vitest";
+import { bytes } from "../../support/bytes.js";
 import { kvServerRpc_Stub } from "../../support/kvServerRpc.js";
 import { MprpcController, RpcStatus } from "../../../rpc/index.js";
 import { goAwayFlag, rejectedFlag } from "../../../rpc/frames/framing.js";
-import {
-  bytes,
-  connectKv,
-  hold,
-  openChannel,
-  settled,
-  startProvider,
-  text,
-  until,
-} from "../support.js";
+import { connectKv, hold, openChannel, settled, startProvider, text, until } from "../support.js";
 import { replyFrame, scriptedServer } from "../wireFrames.js";
 
 const goAway = replyFrame({ flags: goAwayFlag });

@@ -1,5 +1,6 @@
 /** A call sends the reply that its handler gave it, whatever the handler does with that memory afterwards. */
 import { afterEach, describe, expect, test } from "vitest";
+import { bytes } from "../../support/bytes.js";
 import { KiB } from "../../../lib/bytes.js";
 import { GrpcServer } from "../../../rpc/grpc/index.js";
 import type {
@@ -15,7 +16,7 @@ import { encode } from "../../support/encoding.js";
 import { GetReplyCodec } from "../../support/kvServerRpc.js";
 import { channelTypes, grpcJsType, startAllKinds } from "../channelTypes.js";
 import { collect, Feed, getMethod, watchMethod } from "../streamSupport.js";
-import { bytes, closeLater, rawClient, serve, until } from "../support.js";
+import { closeLater, rawClient, serve, until } from "../support.js";
 import { frame } from "../wireFrames.js";
 
 const defaultLimits = { ...deferredReplyLimits };

@@ -1,8 +1,9 @@
 import { expect, test } from "vitest";
+import { bytes } from "../../support/bytes.js";
 import type { GetReply } from "../../support/kvServerRpc.js";
 import { RpcError, RpcStatus, type Interceptor } from "../../../rpc/index.js";
 import { collect, startFeed, texts, watch } from "../streamSupport.js";
-import { bytes, openChannel, startProvider, TestService, text } from "../support.js";
+import { openChannel, startProvider, TestService, text } from "../support.js";
 
 /** A lazy thenable, like a Prisma or knex query: it runs when `then` is called. */
 class Query<T> implements PromiseLike<T> {

@@ -1,10 +1,10 @@
 import { describe, expect, test } from "vitest";
+import { bytes } from "../../support/bytes.js";
 import { kvServerRpc_Stub } from "../../support/kvServerRpc.js";
 import type { CallOrigin } from "../../../rpc/index.js";
 import { hasOpenssl } from "../../support/certificates.js";
 import { eventually } from "../../support/eventually.js";
 import {
-  bytes,
   connectKv,
   openChannel,
   rawClient,

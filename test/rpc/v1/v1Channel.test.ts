@@ -1,9 +1,9 @@
 import { describe, expect, test } from "vitest";
+import { bytes } from "../../support/bytes.js";
 import { RpcHeaderCodec, type RpcHeader } from "../../../proto/index.js";
 import { GetReplyCodec, type GetReply } from "../../support/kvServerRpc.js";
 import { MprpcController, RpcStatus } from "../../../rpc/index.js";
 import {
-  bytes,
   connectKv,
   rawServer,
   settled,

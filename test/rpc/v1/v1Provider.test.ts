@@ -1,4 +1,5 @@
 import { readFileSync } from "node:fs";
+import { bytes } from "../../support/bytes.js";
 import { Socket } from "node:net";
 import { afterEach, describe, expect, test, vi } from "vitest";
 import { noBytes } from "../../../lib/bytes.js";
@@ -13,7 +14,6 @@ import { ByteWriter } from "../../../rpc/byteWriter.js";
 import { v1ReplyGapMs } from "../../../rpc/v1/v1Connection.js";
 import {
   hold,
-  bytes,
   deferred,
   hex,
   rawClient,

@@ -24,8 +24,10 @@ const ttlSeconds = 2;
 /** Probability that an operation writes too many keys to be applied in one step. */
 const bulkChance = 0.02;
 const maxPauseMs = 300;
-const bytes = (text: string): Buffer => Buffer.from(text);
-const withPrefix = (prefix: string) => ({ key: bytes(prefix), range_end: bytes(`${prefix}~`) });
+const withPrefix = (prefix: string) => ({
+  key: Buffer.from(prefix),
+  range_end: Buffer.from(`${prefix}~`),
+});
 
 interface HeldLease {
   readonly id: bigint;
@@ -79,13 +81,13 @@ export class EtcdWork {
     const { clock, referee, failed } = this.#context;
     const lease = this.#lease;
     if (lease === null || clock.now >= lease.untilMs || !referee.clocksAreGood) return;
-    if (changes.some(({ key, now }) => now === undefined && bytes(lease.key).equals(key)))
+    if (changes.some(({ key, now }) => now === undefined && Buffer.from(lease.key).equals(key)))
       failed(new Error(`the lease of ${lease.key} expired ${lease.untilMs - clock.now} ms early`));
   }
 
   /** @throws HistoryError if the watch's events differ from the changes in `log`. */
   check(log: ChangeLog): void {
-    const watched = { ranges: [prefixRange(bytes(""))], previous: this.#watchesPrevious };
+    const watched = { ranges: [prefixRange(Buffer.from(""))], previous: this.#watchesPrevious };
     const { missing } = checkWatcher(log, watched, this.#events);
     if (missing > 0 || this.revision < log.revision)
       throw new Error(`the watch of ${this.client.name} missed ${missing} changes`);
@@ -125,7 +127,7 @@ export class EtcdWork {
     const drawBranch = (): EtcdOperation[] => [
       prng.chance(0.8)
         ? this.#drawPut(`t${level}`)
-        : { request_delete_range: { key: bytes(`t${level}`) } },
+        : { request_delete_range: { key: Buffer.from(`t${level}`) } },
       ...(level < 3 && prng.chance(0.5) ? [{ request_txn: this.#drawTxn(level + 1) }] : []),
       ...(prng.chance(0.5) ? [{ request_range: this.#drawRange() }] : []),
     ];
@@ -142,7 +144,7 @@ export class EtcdWork {
   async #writeBulk(): Promise<void> {
     const success = ["a", "b", "c"].map((group) => {
       const keys = Array.from({ length: keysPerStep / 2 - 8 }, (_, at) => `many/${group}${at}`);
-      const puts = keys.map((key) => ({ request_put: { key: bytes(key) } }));
+      const puts = keys.map((key) => ({ request_put: { key: Buffer.from(key) } }));
       return { request_txn: { success: puts } };
     });
     const first = this.#drawPut(this.#drawKey("t"));
@@ -153,12 +155,14 @@ export class EtcdWork {
 
   #drawPut(key: string): EtcdOperation {
     const lease = this.#prng.chance(0.2) ? (this.#lease?.id ?? 0n) : 0n;
-    const value = bytes(this.#createValue());
-    return { request_put: { key: bytes(key), value, lease, prev_kv: this.#prng.chance(0.5) } };
+    const value = Buffer.from(this.#createValue());
+    return {
+      request_put: { key: Buffer.from(key), value, lease, prev_kv: this.#prng.chance(0.5) },
+    };
   }
 
   #drawRange(): { key: Uint8Array; range_end?: Uint8Array } {
-    return this.#prng.chance(0.5) ? withPrefix("t") : { key: bytes(this.#drawKey("t")) };
+    return this.#prng.chance(0.5) ? withPrefix("t") : { key: Buffer.from(this.#drawKey("t")) };
   }
 
   #drawKey(prefix: string): string {
@@ -187,7 +191,7 @@ export class EtcdWork {
     };
     await extend(() => client.call(LeaseMethods.LeaseGrant, { ID, TTL: BigInt(ttlSeconds) }));
     this.#lease = lease;
-    await client.write({ request_put: { key: bytes(lease.key), lease: ID } });
+    await client.write({ request_put: { key: Buffer.from(lease.key), lease: ID } });
     const renew = () => extend(() => client.call(LeaseMethods.LeaseKeepAlive, { ID }));
     let renewals = this.#prng.int(0, 6);
     await Promise.all([
@@ -202,12 +206,12 @@ export class EtcdWork {
   async #useLock(lease: HeldLease): Promise<void> {
     const { client } = this;
     const { clock, referee, failed } = this.#context;
-    const key = bytes(`${lockName}/${lease.id.toString(16)}`);
+    const key = Buffer.from(`${lockName}/${lease.id.toString(16)}`);
     // Like etcd's client, retry with the same lease while earlier calls may still be running.
     for (let response; response === undefined; await this.#pause(10)) {
       if (this.#isStopped || clock.now >= lease.untilMs) return;
       client.expectWrite({ success: [{ request_put: { key, lease: lease.id } }] });
-      const request = { name: bytes(lockName), lease: lease.id };
+      const request = { name: Buffer.from(lockName), lease: lease.id };
       response = await client.call(LockMethods.Lock, request).catch(ignoreRpcError);
     }
     const [held] = (await client.range({ key })).kvs;
@@ -223,7 +227,9 @@ export class EtcdWork {
     if (problem !== null) failed(new Error(problem));
     for (let writes = this.#prng.int(0, 3); writes > 0; writes--) {
       const compare = [{ key, target: CompareTarget.CREATE, create_revision }];
-      const success = [{ request_put: { key: bytes("fenced"), value: bytes(`${token}`) } }];
+      const success = [
+        { request_put: { key: Buffer.from("fenced"), value: Buffer.from(`${token}`) } },
+      ];
       const response = await client.txn({ compare, success }).catch(ignoreRpcError);
       if (response?.succeeded)
         referee.writes.push({ token, revision: Number(response.header!.revision) });

@@ -1,9 +1,10 @@
 /** Cross-checks the checker against a brute-force search on many small histories. */
 import * as fc from "fast-check";
+import { latin1Bytes } from "../bytes.js";
 import { describe, expect, test } from "vitest";
 import { Prng } from "../prng.js";
 import { distinctValue, generateHistory, type HistoryShape } from "./generator.js";
-import { append, bytes, failed, get, put, unknown } from "./handMade.js";
+import { append, failed, get, put, unknown } from "./handMade.js";
 import { checkHistory, type Operation } from "./index.js";
 import { getSampleSize } from "../thorough.js";
 
@@ -87,11 +88,11 @@ function mutate(history: readonly Operation[], seed: number): Operation[] {
     operation.kind === "get" ? operation.output : operation.value,
   );
   if (victim.kind === "get") {
-    const output = pick([...outputs, undefined, bytes("nobody's")]);
+    const output = pick([...outputs, undefined, latin1Bytes("nobody's")]);
     return history.map((operation) => (operation === victim ? { ...victim, output } : operation));
   }
   if (random() < 0.5) return history.filter((operation) => operation !== victim);
-  const other = { ...victim, value: bytes("nobody's") };
+  const other = { ...victim, value: latin1Bytes("nobody's") };
   return history.map((operation) => (operation === victim ? other : operation));
 }
 

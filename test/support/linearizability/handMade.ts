@@ -1,9 +1,8 @@
 /** Shorthands for hand-written histories, all on the key "k". */
 import type { Operation } from "./operation.js";
+import { latin1Bytes } from "../bytes.js";
 
-export const bytes = (text: string): Uint8Array => Buffer.from(text, "latin1");
-
-const key = bytes("k");
+const key = latin1Bytes("k");
 
 type Span = readonly [callTime: number, returnTime: number];
 
@@ -11,16 +10,16 @@ const completed = (client: string, [callTime, returnTime]: Span) =>
   ({ client, key, outcome: "ok", callTime, returnTime }) as const;
 
 export function put(client: string, value: string, span: Span): Operation {
-  return { ...completed(client, span), kind: "put", value: bytes(value) };
+  return { ...completed(client, span), kind: "put", value: latin1Bytes(value) };
 }
 
 export function append(client: string, value: string, span: Span): Operation {
-  return { ...completed(client, span), kind: "append", value: bytes(value) };
+  return { ...completed(client, span), kind: "append", value: latin1Bytes(value) };
 }
 
 /** `output`: null for a missing key. */
 export function get(client: string, output: string | null, span: Span): Operation {
-  const found = output === null ? undefined : bytes(output);
+  const found = output === null ? undefined : latin1Bytes(output);
   return { ...completed(client, span), kind: "get", output: found };
 }
 

@@ -1,20 +1,20 @@
 import { describe, expect, test } from "vitest";
-import { bytes } from "./handMade.js";
+import { latin1Bytes } from "../bytes.js";
 import { HistoryError, HistoryRecorder, checkHistory } from "./index.js";
 import { machineMicros } from "./recorder.js";
 
-const key = bytes("k");
+const key = latin1Bytes("k");
 
 describe("HistoryRecorder", () => {
   test("records each client's calls and results", () => {
     let time = 0;
     const recorder = new HistoryRecorder({ now: () => (time += 10) });
-    recorder.begin({ client: "A", kind: "put", key, value: bytes("x") }).ok();
-    recorder.begin({ client: "A", kind: "get", key }).ok(bytes("x"));
+    recorder.begin({ client: "A", kind: "put", key, value: latin1Bytes("x") }).ok();
+    recorder.begin({ client: "A", kind: "get", key }).ok(latin1Bytes("x"));
     recorder.begin({ client: "A", kind: "get", key }).ok(undefined);
-    recorder.begin({ client: "B", kind: "append", key, value: bytes("y") }).unknown();
-    recorder.begin({ client: "B", kind: "append", key, value: bytes("z") }).failed();
-    recorder.begin({ client: "C", kind: "put", key, value: bytes("open") });
+    recorder.begin({ client: "B", kind: "append", key, value: latin1Bytes("y") }).unknown();
+    recorder.begin({ client: "B", kind: "append", key, value: latin1Bytes("z") }).failed();
+    recorder.begin({ client: "C", kind: "put", key, value: latin1Bytes("open") });
     expect(recorder.operations()).toEqual(
       [
         { client: "A", kind: "put", value: "x", outcome: "ok", callTime: 10, returnTime: 20 },
@@ -34,8 +34,8 @@ describe("HistoryRecorder", () => {
         returnTime: Infinity,
         ...rest,
         key: Uint8Array.from(key),
-        ...(value !== undefined && { value: Uint8Array.from(bytes(value)) }),
-        ...(rest.kind === "get" && { output: output && Uint8Array.from(bytes(output)) }),
+        ...(value !== undefined && { value: Uint8Array.from(latin1Bytes(value)) }),
+        ...(rest.kind === "get" && { output: output && Uint8Array.from(latin1Bytes(output)) }),
       })),
     );
   });
@@ -43,7 +43,7 @@ describe("HistoryRecorder", () => {
   test("orders events within a process even when the clock does not advance", () => {
     for (const now of [0, 5, -5, 1e12]) {
       const recorder = new HistoryRecorder({ now: () => now });
-      recorder.begin({ client: "A", kind: "put", key, value: bytes("x") }).ok();
+      recorder.begin({ client: "A", kind: "put", key, value: latin1Bytes("x") }).ok();
       recorder.begin({ client: "B", kind: "get", key }).ok(undefined);
       expect(checkHistory(recorder.operations()).verdict).toBe("illegal");
     }

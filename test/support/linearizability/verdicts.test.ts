@@ -1,5 +1,6 @@
 import { describe, expect, test } from "vitest";
-import { append, bytes, failed, get, put, unknown } from "./handMade.js";
+import { latin1Bytes } from "../bytes.js";
+import { append, failed, get, put, unknown } from "./handMade.js";
 import { HistoryError, checkHistory, type Operation } from "./index.js";
 
 const on = (key: Uint8Array, operation: Operation): Operation => ({ ...operation, key });
@@ -193,7 +194,7 @@ describe("verdicts", () => {
   });
 
   test("keys are checked independently, and the offending key is reported", () => {
-    const other = bytes("other");
+    const other = latin1Bytes("other");
     const good = [put("A", "x", [0, 1]), get("B", "x", [2, 3])];
     const bad = [put("A", "y", [0, 1]), get("B", "x", [2, 3])].map((o) => on(other, o));
     expect(checkHistory([...good, ...good.map((operation) => on(other, operation))])).toMatchObject(
@@ -225,7 +226,7 @@ describe("verdicts", () => {
     expect(checkHistory([first, second, stale])).toMatchObject({
       verdict: "illegal",
       linearized: [first, second],
-      value: bytes("y"),
+      value: latin1Bytes("y"),
       unexplained: stale,
     });
   });

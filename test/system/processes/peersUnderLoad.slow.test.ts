@@ -1,5 +1,6 @@
 /** Client load must not starve peer-to-peer traffic. */
 import { connect, type Socket } from "node:net";
+import { bytes } from "../../support/bytes.js";
 import { expect, it, onTestFinished } from "vitest";
 import type { Clerk } from "../../../clerk/index.js";
 import { kvServerRpc_Stub, PutAppendArgsCodec } from "../../support/kvServerRpc.js";
@@ -8,7 +9,6 @@ import { rpcDefaults } from "../../../rpc/options.js";
 import { ByteWriter } from "../../../rpc/byteWriter.js";
 import { pongFlag } from "../../../rpc/frames/framing.js";
 import { eventually } from "../../support/eventually.js";
-import { bytes } from "../../rpc/support.js";
 import { frame } from "../../rpc/wireFrames.js";
 import type { ProcessCluster } from "../../support/processCluster.js";
 import { closeAfterTest, startProcesses } from "../../support/fixtures.js";

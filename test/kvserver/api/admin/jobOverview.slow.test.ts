@@ -1,4 +1,5 @@
 import { execFileSync } from "node:child_process";
+import { bytes } from "../../../support/bytes.js";
 import { expect, test } from "vitest";
 import type { Namespace } from "../../../../clerk/index.js";
 import { cron, listSchedules, Queue } from "../../../../clerk/recipes/index.js";
@@ -16,7 +17,6 @@ import { MiB } from "../../../../lib/bytes.js";
 import { AccessMethods } from "../../../../proto/index.js";
 import { eventually, waitForDiagnosis, waitTimeoutMs } from "../../../support/eventually.js";
 import { closeAfterTest, startNodes } from "../../../support/fixtures.js";
-import { bytes } from "../../../support/inProcessCluster.js";
 import { outputOf, runInTerminal } from "../../../support/terminal.js";
 import { Meter } from "../../../system/security/cost/meter.js";
 import { chromiumPath, openPage, startBrowser } from "../../ui/browser.js";

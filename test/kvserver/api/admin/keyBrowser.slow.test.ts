@@ -1,4 +1,5 @@
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from "vitest";
+import { bytes } from "../../../support/bytes.js";
 import type { Overview } from "../../../../cluster/admin/apiTypes.js";
 import {
   maxListed,
@@ -11,7 +12,7 @@ import { AccessMethods } from "../../../../proto/index.js";
 import { OperationKind } from "../../../../proto/keyValue.js";
 import { eventually, waitTimeoutMs } from "../../../support/eventually.js";
 import { freePorts } from "../../../support/freePorts.js";
-import { bytes, InProcessCluster } from "../../../support/inProcessCluster.js";
+import { InProcessCluster } from "../../../support/inProcessCluster.js";
 
 const base64 = (text: string): string => Buffer.from(text).toString("base64url");
 const numbered = (prefix: string, count: number): string[] =>

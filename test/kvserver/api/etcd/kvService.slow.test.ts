@@ -1,4 +1,5 @@
 import { describe, expect, onTestFinished, test, vi } from "vitest";
+import { bytes } from "../../../support/bytes.js";
 import { toPromise } from "../../../../cluster/requestError.js";
 import { toLeaseId } from "../../../../kvserver/api/etcd/convert.js";
 import { MprpcController } from "../../../../rpc/mprpcController.js";
@@ -12,7 +13,7 @@ import { toTxn } from "../../../../kvserver/api/etcd/requests.js";
 import { WalPersister } from "../../../../raft/persister/walPersister.js";
 import { waitTimeoutMs } from "../../../support/eventually.js";
 import { closeAfterTest, startNodes } from "../../../support/fixtures.js";
-import { bytes, steadyLeader } from "../../../support/inProcessCluster.js";
+import { steadyLeader } from "../../../support/inProcessCluster.js";
 import { Caller, createEncoder, type Outcome } from "./caller.js";
 import { shareEtcdPorts } from "./etcdPorts.js";
 

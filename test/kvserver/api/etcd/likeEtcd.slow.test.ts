@@ -1,5 +1,6 @@
 /** Differential tests: the same requests go to etcd and to a node, and the responses must match. */
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
+import { latin1Bytes } from "../../../support/bytes.js";
 import {
   ElectionDescriptor,
   KVDescriptor,
@@ -92,7 +93,7 @@ describe.skipIf(!hasTool("etcd"))("etcd clients", () => {
   test("see the same events in a watch", async () => {
     const [ofEtcd, own] = await inBoth(async (caller) => {
       const watch = caller.stream(WatchDescriptor, "Watch");
-      const all = { key: bytes("w/"), range_end: bytes("w0"), prev_kv: true };
+      const all = { key: latin1Bytes("w/"), range_end: latin1Bytes("w0"), prev_kv: true };
       const responses: unknown[] = [];
       const receive = async (count = 1): Promise<void> => {
         for (; count > 0; count--) responses.push(await watch.next());
@@ -104,8 +105,8 @@ describe.skipIf(!hasTool("etcd"))("etcd clients", () => {
       await put(caller, "w/1", "b");
       await receive();
       const operations = [
-        { request_put: { key: bytes("w/2"), value: bytes("c") } },
-        { request_delete_range: { key: bytes("w/1") } },
+        { request_put: { key: latin1Bytes("w/2"), value: latin1Bytes("c") } },
+        { request_delete_range: { key: latin1Bytes("w/1") } },
       ];
       await caller.call(KVDescriptor, "Txn", { success: operations });
       await receive();
@@ -121,7 +122,7 @@ describe.skipIf(!hasTool("etcd"))("etcd clients", () => {
       watch.send({ cancel_request: { watch_id: 7n } });
       await receive();
       // Invalid watch requests.
-      watch.send({ create_request: { key: bytes("b"), range_end: bytes("a") } });
+      watch.send({ create_request: { key: latin1Bytes("b"), range_end: latin1Bytes("a") } });
       watch.send({ create_request: { ...all, watch_id: 1n } });
       await receive(2);
       await caller.call(KVDescriptor, "Compact", { revision: start_revision + 2n });
@@ -148,13 +149,13 @@ describe.skipIf(!hasTool("etcd"))("etcd clients", () => {
       }
       renewals.end();
       responses.push(await renewals.next());
-      const name = bytes("lock");
+      const name = latin1Bytes("lock");
       await sendRequest(LockDescriptor, "Lock", { name, lease: 21n });
       const second = caller.call(LockDescriptor, "Lock", { name, lease: 22n });
       await caller.untilThere("lock/16");
-      await sendRequest(LockDescriptor, "Unlock", { key: bytes("lock/15") });
+      await sendRequest(LockDescriptor, "Unlock", { key: latin1Bytes("lock/15") });
       responses.push(await second);
-      const election = { name: bytes("election"), value: bytes("me") };
+      const election = { name: latin1Bytes("election"), value: latin1Bytes("me") };
       await sendRequest(ElectionDescriptor, "Leader", election);
       await sendRequest(ElectionDescriptor, "Campaign", { ...election, lease: 21n });
       await sendRequest(ElectionDescriptor, "Leader", election);
@@ -167,8 +168,8 @@ describe.skipIf(!hasTool("etcd"))("etcd clients", () => {
   });
 
   test("get the same errors", async () => {
-    const name = bytes("refused");
-    const key = bytes("key");
+    const name = latin1Bytes("refused");
+    const key = latin1Bytes("key");
     const requests = [
       [LockDescriptor, "Lock", { name, lease: 404n }],
       [ElectionDescriptor, "Campaign", { name, lease: 404n, value: name }],
@@ -189,15 +190,15 @@ describe.skipIf(!hasTool("etcd"))("etcd clients", () => {
     const reported = await inBoth(async (caller) => {
       const lease = 31n;
       await caller.call(LeaseDescriptor, "LeaseGrant", { ID: lease, TTL: 100n });
-      const name = bytes("observed");
+      const name = latin1Bytes("observed");
       const observer = caller.stream(ElectionDescriptor, "Observe");
       observer.send({ name });
       observer.end();
       const won = await caller.call(ElectionDescriptor, "Campaign", { name, lease, value: name });
       const { key, rev } = (won as Won).reply.leader;
-      const leader = { name, lease, key: bytes(key), rev: BigInt(rev) };
+      const leader = { name, lease, key: latin1Bytes(key), rev: BigInt(rev) };
       const proclaim = (value: string): Promise<Outcome> =>
-        caller.call(ElectionDescriptor, "Proclaim", { leader, value: bytes(value) });
+        caller.call(ElectionDescriptor, "Proclaim", { leader, value: latin1Bytes(value) });
       const received = [await valueFrom(observer)];
       await Promise.all(values.map(proclaim));
       await proclaim("last");
@@ -255,10 +256,8 @@ async function valueFrom(observer: Stream): Promise<string> {
   return kv.value;
 }
 
-const bytes = (text: string): Buffer => Buffer.from(text, "latin1");
-
 function put(caller: Caller, key: string, value: string): Promise<Outcome> {
-  return caller.call(KVDescriptor, "Put", { key: bytes(key), value: bytes(value) });
+  return caller.call(KVDescriptor, "Put", { key: latin1Bytes(key), value: latin1Bytes(value) });
 }
 
 function revisionOf(outcome: Outcome): number {

@@ -1,5 +1,6 @@
 /** What etcd 3.7 responds to each method, by caller and with or without a quorum. See methods.slow.test.ts. */
 import { etcdserverpb as pb } from "../../../../kvserver/api/etcd/gen/messages.js";
+import { latin1Bytes } from "../../../support/bytes.js";
 
 /** "ok", or an error as its status and message. One for each of `callerNames`. */
 export type Outcomes = readonly [string, string, string, string];
@@ -51,17 +52,19 @@ const keepsEmptyLease = {
   documented: "a lease without keys can be used only by its owner",
 };
 
-const bytes = (text: string): Buffer => Buffer.from(text, "latin1");
-const prefix = (text: string) => ({ key: bytes(`${text}/`), range_end: bytes(`${text}0`) });
+const prefix = (text: string) => ({
+  key: latin1Bytes(`${text}/`),
+  range_end: latin1Bytes(`${text}0`),
+});
 
 /** The permissions of "ada". "vera" has no role. */
 export const grants = [
   { permType: 2, ...prefix("app") },
   { permType: 1, ...prefix("inbox") },
-  { permType: 0, key: bytes("doc") },
+  { permType: 0, key: latin1Bytes("doc") },
 ];
 export const initialKeys = ["app/1", "inbox/1", "doc", "secret"];
-const [own, inbox, doc, secret] = initialKeys.map((key) => ({ key: bytes(key) }));
+const [own, inbox, doc, secret] = initialKeys.map((key) => ({ key: latin1Bytes(key) }));
 
 const read = (request: MethodCase["request"], quorum: Outcomes): MethodCase => ({
   request,
@@ -90,10 +93,13 @@ const unknown = (row: MethodCase): MethodCase => ({
 const nest = (operation: object) => ({ success: [{ request_txn: { failure: [operation] } }] });
 const byId = (ID: bigint) => ({ ID });
 const withKeys = (ID: bigint) => ({ ID, keys: true });
-const attach = (lease: bigint) => ({ key: bytes(`app/attached${lease}`), lease });
-const candidate = (name: string) => (lease: bigint) => ({ name: bytes(`${name}${lease}`), lease });
+const attach = (lease: bigint) => ({ key: latin1Bytes(`app/attached${lease}`), lease });
+const candidate = (name: string) => (lease: bigint) => ({
+  name: latin1Bytes(`${name}${lease}`),
+  lease,
+});
 const leaderKey = {
-  leader: { name: bytes("election"), key: bytes("election/x"), rev: 1n, lease: 404n },
+  leader: { name: latin1Bytes("election"), key: latin1Bytes("election/x"), rev: 1n, lease: 404n },
 };
 
 const ownLease = { grantor: "ada", keys: [] } as const;
@@ -110,7 +116,7 @@ const unknownMember = { ID: 404n };
 export const methodCases: Readonly<Record<string, MethodCase>> = {
   Range: read(own!, users()),
   "Range of a write-only key": read(inbox!, admins()),
-  "Range from a readable key onward": read({ ...doc, range_end: bytes("\0") }, admins()),
+  "Range from a readable key onward": read({ ...doc, range_end: latin1Bytes("\0") }, admins()),
   "Range that only counts": read({ ...secret, count_only: true }, admins()),
   "Range, serializable": local({ ...own, serializable: true }, users()),
   "Range, serializable, of a foreign key": local({ ...secret, serializable: true }, admins()),
@@ -127,7 +133,7 @@ export const methodCases: Readonly<Record<string, MethodCase>> = {
   "Put to a write-only key": write({ ...inbox, ignore_value: true, ignore_lease: true }, users()),
   "Put to a write-only key with prev_kv": write({ ...inbox, prev_kv: true }, admins()),
   "Put to a write-only key with a lease": {
-    ...write((lease) => ({ key: bytes("inbox/2"), lease }), users()),
+    ...write((lease) => ({ key: latin1Bytes("inbox/2"), lease }), users()),
     lease: ownLease,
   },
   "Put with a lease of writable keys": { ...write(attach, users()), lease: writable },
@@ -154,7 +160,7 @@ export const methodCases: Readonly<Record<string, MethodCase>> = {
     admins(),
   ),
   "DeleteRange beyond the permitted keys": write(
-    { key: bytes("inbox/"), range_end: bytes("j") },
+    { key: latin1Bytes("inbox/"), range_end: latin1Bytes("j") },
     admins(),
   ),
   Txn: write({ compare: [doc], failure: [{ request_put: inbox }] }, users()),
@@ -183,7 +189,7 @@ export const methodCases: Readonly<Record<string, MethodCase>> = {
   Watch: local({ create_request: own }, users()),
   "Watch of a write-only key": local({ create_request: inbox }, admins()),
   "Watch from a readable key onward": local(
-    { create_request: { ...doc, range_end: bytes("\0") } },
+    { create_request: { ...doc, range_end: latin1Bytes("\0") } },
     admins(),
   ),
   "Watch from a negative revision": local(
@@ -300,14 +306,16 @@ export const methodCases: Readonly<Record<string, MethodCase>> = {
 
   Lock: unknown({ ...write(candidate("app/lock"), users()), lease: ownLease }),
   "Lock on foreign keys": unknown({ ...write(candidate("lock"), admins()), lease: ownLease }),
-  Unlock: unknown(write({ key: bytes("lock/x") }, admins())),
+  Unlock: unknown(write({ key: latin1Bytes("lock/x") }, admins())),
   Campaign: unknown({ ...write(candidate("app/election"), users()), lease: ownLease }),
   Proclaim: unknown(write(leaderKey, admins("2 election: not leader"))),
   Resign: unknown(write(leaderKey, admins())),
-  Leader: unknown(read({ name: bytes("app") }, users())),
-  "Leader of foreign keys": unknown(read({ name: bytes("lock") }, admins("2 election: no leader"))),
+  Leader: unknown(read({ name: latin1Bytes("app") }, users())),
+  "Leader of foreign keys": unknown(
+    read({ name: latin1Bytes("lock") }, admins("2 election: no leader")),
+  ),
   Observe: {
-    ...read({ name: bytes("app") }, ["the end", "the end", ok, ok]),
+    ...read({ name: latin1Bytes("app") }, ["the end", "the end", ok, ok]),
     own: [{ quorum: users(), documented: "`Observe` fails with an error" }],
   },
 
@@ -355,7 +363,7 @@ export const methodCases: Readonly<Record<string, MethodCase>> = {
   "RoleAdd without a name": write({}, admins("3 etcdserver: role name is empty")),
   RoleGrantPermission: write({ name: "new", perm: doc }, admins()),
   "RoleGrantPermission of an empty range": write(
-    { name: "new", perm: { ...doc, range_end: bytes("a") } },
+    { name: "new", perm: { ...doc, range_end: latin1Bytes("a") } },
     admins("3 etcdserver: invalid auth management"),
   ),
   RoleRevokePermission: write({ role: "new", ...doc }, admins()),

@@ -1,4 +1,5 @@
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
+import { bytes } from "../../../support/bytes.js";
 import { KeyValueMethods } from "../../../../proto/index.js";
 import {
   endOfKeys,
@@ -11,7 +12,7 @@ import {
 } from "../../../../proto/keyValue.js";
 import { writeMethod, writeRequestCodec, type Init } from "../../../../proto/keyValueCodecs.js";
 import type { ByteWriter } from "../../../../rpc/byteWriter.js";
-import { bytes, InProcessCluster } from "../../../support/inProcessCluster.js";
+import { InProcessCluster } from "../../../support/inProcessCluster.js";
 
 const invalid = { code: "INVALID_ARGUMENT" };
 const version1 = [{ settings: { commandCodec: "boost" }, why: "a cluster with C++ nodes" }];

@@ -1,4 +1,5 @@
 import * as fc from "fast-check";
+import { bytes } from "../../../support/bytes.js";
 import { describe, expect, test } from "vitest";
 import { ArchiveError } from "../../../../kvserver/state/cpp/boostArchive.js";
 import {
@@ -8,7 +9,7 @@ import {
 } from "../../../../kvserver/state/cpp/boostOp.js";
 import { readOriginalRaftState, readOriginalSnapshot } from "../../../support/cpp/originalFiles.js";
 import { fromHex, toHex, vectors } from "../../../system/interop/vectorFiles.js";
-import { bytes, createOp } from "../../commands.js";
+import { createOp } from "../../commands.js";
 
 const latin1 = (from: Uint8Array): string => Buffer.from(from).toString("latin1");
 

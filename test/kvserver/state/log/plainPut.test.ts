@@ -1,4 +1,5 @@
 import fc from "fast-check";
+import { bytes } from "../../../support/bytes.js";
 import { expect, test } from "vitest";
 import {
   batchKind,
@@ -10,7 +11,7 @@ import {
 } from "../../../../kvserver/state/log/entries.js";
 import { decodePlainPut } from "../../../../kvserver/state/log/plainPut.js";
 import { OperationKind } from "../../../../proto/keyValue.js";
-import { bytes, createWrite } from "../../commands.js";
+import { createWrite } from "../../commands.js";
 import { emptyPut } from "../../../support/linearizability/revisions/handMade.js";
 
 const ids = { clientId: bytes("client"), requestId: 300, firstUnfinished: 299 };

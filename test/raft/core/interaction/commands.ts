@@ -1,5 +1,5 @@
 import type { Member, Members } from "../../../../raft/core/index.js";
-import { bytes } from "../harness.js";
+import { bytes } from "../../../support/bytes.js";
 import { ScriptCluster } from "./scriptCluster.js";
 import { entriesText, formatPosition } from "./format.js";
 

@@ -1,16 +1,16 @@
 import { expect, test } from "vitest";
+import { latin1Bytes } from "../../bytes.js";
 import { SkipList } from "../../../../kvserver/skipList.js";
 import { ChangeLog, type Replica } from "./changeLog.js";
-import { bytes } from "./handMade.js";
 
 const replica = (): Replica & { readonly data: SkipList } => {
   const data = new SkipList(null, 0);
   data.enableRevisions();
-  return { data, leases: { getId: () => bytes("") } };
+  return { data, leases: { getId: () => latin1Bytes("") } };
 };
 
 const write = ({ data }: { data: SkipList }, key: string, value: string): void => {
-  data.put(bytes(key), bytes(value));
+  data.put(latin1Bytes(key), latin1Bytes(value));
   data.commit();
 };
 

@@ -1,5 +1,6 @@
 /** Shorthands for hand-written transactions and logs. Keys and values are strings. */
 import { noBytes } from "../../../../lib/bytes.js";
+import { latin1Bytes } from "../../bytes.js";
 import {
   OperationKind,
   Outcome,
@@ -18,8 +19,6 @@ import { ChangeLog } from "./changeLog.js";
 import type { StoreResponse, ReadCall, WriteCall } from "./storeCall.js";
 import type { Steps } from "./transactionModel.js";
 
-export const bytes = (text: string): Uint8Array => Buffer.from(text, "latin1");
-
 /** A change of a key; null deletes it. */
 type Write = readonly [key: string, value: string | null, lease?: number];
 
@@ -30,11 +29,11 @@ export function createLog(...revisions: readonly (readonly Write[])[]): ChangeLo
   data.enableRevisions();
   for (const writes of revisions) {
     for (const [key, value, lease] of writes) {
-      if (value === null) data.delete(bytes(key));
-      else data.put(bytes(key), bytes(value), lease);
+      if (value === null) data.delete(latin1Bytes(key));
+      else data.put(latin1Bytes(key), latin1Bytes(value), lease);
     }
     data.commit();
-    log.follow({ data, leases: { getId: (lease) => bytes(`lease${lease}`) } });
+    log.follow({ data, leases: { getId: (lease) => latin1Bytes(`lease${lease}`) } });
   }
   return log;
 }
@@ -44,9 +43,9 @@ export const emptyPut: KvOperation = createOperation(OperationKind.put);
 
 export const put = (key: string, value: string, lease = ""): KvOperation => ({
   ...emptyPut,
-  key: bytes(key),
-  value: bytes(value),
-  lease: bytes(lease),
+  key: latin1Bytes(key),
+  value: latin1Bytes(value),
+  lease: latin1Bytes(lease),
 });
 export const append = (key: string, value: string): KvOperation => ({
   ...put(key, value),
@@ -60,14 +59,15 @@ export const add = (key: string, number: number): KvOperation => ({
 export const remove = (key: string, end = ""): KvOperation => ({
   ...put(key, ""),
   kind: OperationKind.delete,
-  end: bytes(end),
+  end: latin1Bytes(end),
 });
 export const revoke = (lease: string): KvOperation => ({
   ...put("", "", lease),
   kind: OperationKind.revoke,
 });
 
-export const rangeRead = (key: string, end = ""): RangeRead => createRead(bytes(key), bytes(end));
+export const rangeRead = (key: string, end = ""): RangeRead =>
+  createRead(latin1Bytes(key), latin1Bytes(end));
 export const read = (key: string, end = ""): KvOperation => ({
   ...emptyPut,
   kind: OperationKind.read,
@@ -76,7 +76,7 @@ export const read = (key: string, end = ""): KvOperation => ({
 
 /** Requires that the key is unchanged since `revision`; 0 requires that it does not exist. */
 export const unchanged = (key: string, revision: number): Compare => ({
-  key: bytes(key),
+  key: latin1Bytes(key),
   end: noBytes,
   target: Target.modRevision,
   relation: Relation.equal,
@@ -97,8 +97,8 @@ export const entry = (
   modRevision = createRevision,
   version = 1,
 ): KvEntry => ({
-  key: bytes(key),
-  value: bytes(value),
+  key: latin1Bytes(key),
+  value: latin1Bytes(value),
   createRevision,
   modRevision,
   version,

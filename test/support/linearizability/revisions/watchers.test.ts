@@ -1,7 +1,8 @@
 import { describe, expect, test } from "vitest";
+import { latin1Bytes } from "../../bytes.js";
 import { Outcome, prefixRange, type WatchReply } from "../../../../proto/keyValue.js";
 import { HistoryError } from "../index.js";
-import { bytes, entry, createLog } from "./handMade.js";
+import { entry, createLog } from "./handMade.js";
 import { checkWatcher, checkWatchReplies, type SeenEntry, type SeenEvent } from "./watchers.js";
 
 const log = createLog(
@@ -14,11 +15,11 @@ const log = createLog(
   [["a1", "xx"]],
   [["a2", null]],
 );
-const watched = { ranges: [prefixRange(bytes("a"))], from: 2, previous: false };
+const watched = { ranges: [prefixRange(latin1Bytes("a"))], from: 2, previous: false };
 
 const seen = (key: string, value: string, created: number, revision = created, version = 1) => ({
-  keyBytes: bytes(key),
-  value: bytes(value),
+  keyBytes: latin1Bytes(key),
+  value: latin1Bytes(value),
   createRevision: created,
   revision,
   version,
@@ -30,7 +31,7 @@ const put = (entryNow: SeenEntry, previous?: SeenEntry): SeenEvent => ({
 });
 const deleted = (key: string, revision: number, previous?: SeenEntry): SeenEvent => ({
   type: "delete",
-  keyBytes: bytes(key),
+  keyBytes: latin1Bytes(key),
   revision,
   previous,
 });
@@ -96,7 +97,7 @@ describe("checkWatchReplies", () => {
     revision,
     fragment: false,
     events: events.slice(from, to).map((now) => ({ entry: now, previous: null })),
-    history: bytes(""),
+    history: latin1Bytes(""),
   });
 
   test("accepts replies with complete revisions, and empty replies", () => {
