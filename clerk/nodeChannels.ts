@@ -1,5 +1,5 @@
-import type { MethodDescriptor, RpcChannel, StreamFlow, StreamSink } from "../rpc/service.js";
 import type { MprpcController } from "../rpc/mprpcController.js";
+import type { MethodDescriptor, RpcChannel, StreamFlow, StreamSink } from "../rpc/service.js";
 import { traceOwnChannel } from "../rpc/tracing.js";
 import type { ServerChannel } from "./raftServerRpcUtil.js";
 

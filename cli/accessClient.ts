@@ -1,4 +1,5 @@
 /** Client of the `Access` service, used by the commands that manage users and roles. */
+
 import { getInternals, listNodes } from "../clerk/clerk.js";
 import { callMethod } from "../clerk/clusterMembers.js";
 import { assertLoopback } from "../clerk/login.js";

@@ -1,20 +1,21 @@
 /** `mprpc-raft backup`: online backup of a running cluster. */
+
+import { getInternals, type Clerk } from "../clerk/clerk.js";
 import type { ClusterMember } from "../clerk/index.js";
+import { clerkDefaults } from "../clerk/options.js";
 import { Interrupted, type DataContext } from "../cluster/backup/dataContext.js";
 import { selectFormat } from "../cluster/backup/opaqueFormat.js";
 import { describeBackup, writeBackup, type BackupSource } from "../cluster/backup/writeBackup.js";
 import { kvFormat } from "../kvserver/backup/kvFormat.js";
-import { exitCodes, parseInteger, type Command, type Values } from "./commandLine.js";
 import { crc32 } from "../lib/crc32.js";
 import { getErrorMessage } from "../lib/errors.js";
 import { Maintenance_Stub, mprpc } from "../proto/index.js";
+import type { RpcChannel } from "../rpc/index.js";
 import type { MessageStream } from "../rpc/messageStream.js";
+import { exitCodes, parseInteger, type Command, type Values } from "./commandLine.js";
 import { createDataContext, getExitCode } from "./data.js";
 import { checkOutputFile, verifyAdvice } from "./data/export.js";
 import { canFailOver, getChannel, clusterFlags, withClerk, reachAllMembers } from "./openClerk.js";
-import { getInternals, type Clerk } from "../clerk/clerk.js";
-import { clerkDefaults } from "../clerk/options.js";
-import type { RpcChannel } from "../rpc/index.js";
 
 const description = `Writes a point-in-time backup of a running cluster: all keys, values, leases,
 sessions, users and roles, or the state of a custom state machine. It includes

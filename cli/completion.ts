@@ -1,4 +1,5 @@
 /** `mprpc-raft completion`: shell completion scripts for commands, subcommands and options. */
+
 import type { Option } from "commander";
 import { createOptions, exitCodes, UsageError } from "./commandLine.js";
 import type { Command, CommandTable } from "./commandLine.js";

@@ -1,4 +1,5 @@
 /** `mprpc-raft cron`: shows the schedules and their last runs. */
+
 import { listSchedules } from "../clerk/recipes/index.js";
 import { escapeControls, printableJson } from "../lib/escape.js";
 import { exitCodes, type Command } from "./commandLine.js";

@@ -1,4 +1,5 @@
 /** `npx mprpc-raft docs`: prints the documentation that is installed with the package. */
+
 import { readdirSync, readFileSync } from "node:fs";
 import path from "node:path";
 import { exitCodes, UsageError, type Command } from "./commandLine.js";

@@ -1,12 +1,13 @@
 /** `mprpc-raft doctor`: diagnoses cluster problems and suggests fixes. */
-import { getDocsCommand } from "../lib/findings.js";
+
 import { getInternals, type Clerk, type ClerkSettings, type NodeStatus } from "../clerk/clerk.js";
 import type { Finding } from "../cluster/admin/apiTypes.js";
 import { diagnose, type Verdict } from "../cluster/admin/diagnosis/diagnosis.js";
 import { readJobOverview, type ReadRanges } from "../kvserver/api/admin/jobOverview.js";
 import type { JobName, JobOverview } from "../kvserver/api/admin/storeApiTypes.js";
-import { exitCodes, type Command } from "./commandLine.js";
 import { escapeControls, printableJson } from "../lib/escape.js";
+import { getDocsCommand } from "../lib/findings.js";
+import { exitCodes, type Command } from "./commandLine.js";
 import { clusterFlags, parseTimeout, withClerk } from "./openClerk.js";
 import { formatIdentity } from "./status.js";
 

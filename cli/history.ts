@@ -1,7 +1,8 @@
 /** `mprpc-raft history`: shows or changes the history's retention policy. */
+
 import { formatBytes, KiB, MiB } from "../lib/bytes.js";
-import { exitCodes, UsageError, type Command } from "./commandLine.js";
 import { formatDuration } from "../lib/duration.js";
+import { exitCodes, UsageError, type Command } from "./commandLine.js";
 import { clusterFlags, withClerk } from "./openClerk.js";
 
 const description = `Changes the given limits of the cluster's history, and prints both. Watches and

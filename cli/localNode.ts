@@ -1,4 +1,5 @@
 /** How a command reaches the node in an application's `dataDir`. */
+
 import { once } from "node:events";
 import { findApplicationWithoutAddress } from "../cluster/identity/quarantine.js";
 import { LocalRoute } from "../embed/localClerk.js";

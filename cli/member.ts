@@ -1,8 +1,13 @@
 /** `mprpc-raft member`: lists and changes cluster membership. */
+
 import { setTimeout as sleep } from "node:timers/promises";
-import type { ClusterMember, MemberList } from "../clerk/index.js";
 import { getInternals, type Clerk, type ClerkSettings } from "../clerk/clerk.js";
+import { ClerkError } from "../clerk/clerkError.js";
+import type { ClusterMember, MemberList } from "../clerk/index.js";
 import { clerkDefaults } from "../clerk/options.js";
+import { parseAddress, isLoopbackHost } from "../lib/address.js";
+import { escapeControls, printableJson } from "../lib/escape.js";
+import { getDeployment } from "../proto/nodeStatus.js";
 import {
   confirm,
   exitCodes,
@@ -11,11 +16,7 @@ import {
   type Terminal,
   type Values,
 } from "./commandLine.js";
-import { ClerkError } from "../clerk/clerkError.js";
-import { escapeControls, printableJson } from "../lib/escape.js";
-import { parseAddress, isLoopbackHost } from "../lib/address.js";
 import { fetchClusterState, forecast, summarize, type PlannedChange } from "./member/forecast.js";
-import { getDeployment } from "../proto/nodeStatus.js";
 import { finishRemoval } from "./member/removal.js";
 import {
   getCertsDirectory,

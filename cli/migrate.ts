@@ -1,11 +1,16 @@
 /** `mprpc-raft migrate`: migrates and verifies the data of a C++ cluster. */
+
 import { readFile } from "node:fs/promises";
+import { bytes } from "../clerk/codecs.js";
 import { Clerk } from "../clerk/index.js";
 import { findNodeDirectory, inspect } from "../cluster/backup/inspectDirectory.js";
 import { replayLog } from "../kvserver/backup/kvFormat.js";
 import { decodeBoostOp } from "../kvserver/state/cpp/boostOp.js";
 import type { KvStateMachine } from "../kvserver/state/kvStateMachine.js";
 import { equalBytes, toLatin1 } from "../lib/bytes.js";
+import { getErrorMessage } from "../lib/errors.js";
+import { escapeBytes } from "../lib/escape.js";
+import { nodeFs } from "../lib/files/nodeFs.js";
 import {
   printError,
   exitCodes,
@@ -15,12 +20,8 @@ import {
   type Terminal,
   type Values,
 } from "./commandLine.js";
-import { escapeBytes } from "../lib/escape.js";
-import { getErrorMessage } from "../lib/errors.js";
-import { nodeFs } from "../lib/files/nodeFs.js";
 import { parseBytes } from "./kv/notation.js";
 import { clusterFlags, parseTimeout, withClerk } from "./openClerk.js";
-import { bytes } from "../clerk/codecs.js";
 
 const description = `Migrates the data of a C++ cluster. Stop all writers first, and keep the C++
 nodes running: a restart erases their data.`;

@@ -1,4 +1,5 @@
 /** `mprpc-raft queue`: shows the queues, and retries or discards dead letters. */
+
 import type { Namespace } from "../clerk/index.js";
 import { listQueues, Queue, type JobInfo } from "../clerk/recipes/index.js";
 import { exitCodes, UsageError, type Command } from "./commandLine.js";

@@ -1,4 +1,10 @@
 /** `mprpc-raft status`: prints one line per node and a summary of the cluster's health. */
+
+import type { ClerkSettings, NodeStatus } from "../clerk/clerk.js";
+import { diagnose } from "../cluster/admin/diagnosis/diagnosis.js";
+import { formatBytes } from "../lib/bytes.js";
+import { formatDuration } from "../lib/duration.js";
+import { escapeControls, printableJson } from "../lib/escape.js";
 import {
   type ServerStatus,
   briefFields,
@@ -6,12 +12,7 @@ import {
   getStateMachineName,
   isBrief,
 } from "../proto/nodeStatus.js";
-import type { ClerkSettings, NodeStatus } from "../clerk/clerk.js";
-import { diagnose } from "../cluster/admin/diagnosis/diagnosis.js";
 import { exitCodes, type Command } from "./commandLine.js";
-import { formatBytes } from "../lib/bytes.js";
-import { formatDuration } from "../lib/duration.js";
-import { escapeControls, printableJson } from "../lib/escape.js";
 import { clusterFlags, parseTimeout, withClerk } from "./openClerk.js";
 import { formatTable } from "./table.js";
 

@@ -1,7 +1,10 @@
 /** `mprpc-raft user`: manages users, passwords and tokens. */
+
 import { randomBytes } from "node:crypto";
 import { unlink, writeFile } from "node:fs/promises";
 import { toHex } from "../lib/bytes.js";
+import type { mprpc } from "../proto/index.js";
+import { withAccess, type AccessClient } from "./accessClient.js";
 import {
   exitCodes,
   readInput,
@@ -10,8 +13,6 @@ import {
   type Terminal,
   type Values,
 } from "./commandLine.js";
-import type { mprpc } from "../proto/index.js";
-import { withAccess, type AccessClient } from "./accessClient.js";
 import { clusterFlags, formatLogin } from "./openClerk.js";
 
 const description = `Manages users, passwords and tokens. Requires administrator permissions.

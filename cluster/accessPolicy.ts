@@ -1,11 +1,11 @@
+import { noBytes } from "../lib/bytes.js";
 import { NodeIdentity } from "../raft/handshake/nodeHandshake.js";
-import type { PeerIdentity, Principal } from "../rpc/peerIdentity.js";
-import type { CallOrigin, MprpcController } from "../rpc/mprpcController.js";
 import type { CallerClassifier } from "../rpc/index.js";
+import type { CallOrigin, MprpcController } from "../rpc/mprpcController.js";
+import type { PeerIdentity, Principal } from "../rpc/peerIdentity.js";
 import { anyNodeName, getCertificateNodeIds } from "../rpc/tls/tlsDirectory.js";
 import type { ClientAccess } from "./options.js";
 import { RequestError } from "./requestError.js";
-import { noBytes } from "../lib/bytes.js";
 
 /**
  * How much of a node's status a client may see, on any port:

@@ -7,6 +7,7 @@
  * are little-endian. Kind 4 is a Check, whose body is a StateCheck in proto/maintenance.proto. The other kinds below 32
  * belong to the state machine. A command that starts with any other byte has no head: C++ nodes log such commands.
  */
+
 import { getU32, joinHalves, putU32 } from "../lib/bytes.js";
 import { BytePool } from "../lib/freshBytes.js";
 import { mprpc } from "../proto/index.js";

@@ -1,4 +1,5 @@
 /** What a `ReplicaServer` replicates. `startReplica` adapts its simpler, typed `StateMachine` to this interface. */
+
 import type { Job } from "../lib/scheduler.js";
 import type { ClusterVersion } from "../raft/core/index.js";
 

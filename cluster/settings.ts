@@ -1,4 +1,5 @@
 /** A node's settings: the option tables of all layers, and the constraints between them. */
+
 import type { Conflict, SettingValues } from "../config/settings.js";
 import { getDefaults, type Option, type OptionTable } from "../lib/options.js";
 import { raftTable } from "../raft/options.js";

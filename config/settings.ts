@@ -1,4 +1,5 @@
 /** Reads settings from the config file, the environment and the command line. */
+
 import { ConfigError } from "../lib/configError.js";
 import {
   describeInvalid,

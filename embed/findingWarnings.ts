@@ -1,4 +1,5 @@
 /** An application that passes no `log` learns of lasting problems through process warnings. See `FindingLog`. */
+
 import { loadFindingIds } from "../lib/findings.js";
 import { silentLogger, type Logger } from "../lib/logger.js";
 

@@ -6,13 +6,14 @@
  * However, it also returns that error for a copy of the socket file, which would make a live thread look dead. The name
  * therefore also contains a hash of the device and the inode, which no other file can have while the thread listens.
  */
+
 import { createHash } from "node:crypto";
 import { lstatSync, renameSync, rmSync } from "node:fs";
 import { createServer, type Server, type Socket } from "node:net";
 import { join } from "node:path";
 import { inBackground } from "../lib/background.js";
-import { connectToHolder, withShortPath } from "../lib/files/dirLock.js";
 import { getErrorCode } from "../lib/errors.js";
+import { connectToHolder, withShortPath } from "../lib/files/dirLock.js";
 import { checkStoreUser } from "../lib/files/storeUser.js";
 import { isRunning } from "../lib/platform.js";
 

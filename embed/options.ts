@@ -1,5 +1,6 @@
-import type { Overrides } from "../clerk/index.js";
+import { readdirSync } from "node:fs";
 import path from "node:path";
+import type { Overrides } from "../clerk/index.js";
 import { findNodeIds } from "../cluster/nodeDirectories.js";
 import {
   canonicalAddress,
@@ -10,11 +11,10 @@ import {
 import { ConfigError } from "../lib/configError.js";
 import { formatNonObject, formatValue, getErrorCode } from "../lib/errors.js";
 import { resolveDataLinks, resolveLinks } from "../lib/files/links.js";
+import { systemError } from "../lib/files/storageError.js";
 import type { Logger } from "../lib/logger.js";
 import { checkOptionNames, type OptionNames } from "../lib/optionNames.js";
-import { systemError } from "../lib/files/storageError.js";
 import type { ServerAddress } from "../rpc/index.js";
-import { readdirSync } from "node:fs";
 
 /** The options of a node that runs inside the application. Only `address` differs between the instances. */
 export interface EmbedOptions<Settings = Record<string, string | number | boolean>> {

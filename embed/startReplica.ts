@@ -1,11 +1,16 @@
 import type { ValueCodec } from "../clerk/codecs.js";
 import { maxFlushMs } from "../clerk/options.js";
-import { keepProcessAlive, realEnvironment, settleWithin } from "../lib/environment.js";
 import type { nodeTables, SettingsOf } from "../cluster/settings.js";
-import { formatValue } from "../lib/errors.js";
 import { ConfigError } from "../lib/configError.js";
+import { keepProcessAlive, realEnvironment, settleWithin } from "../lib/environment.js";
+import { formatValue } from "../lib/errors.js";
 import { DirectoryLink } from "./directoryLink.js";
-import { PublicHandle } from "./publicHandle.js";
+import {
+  ReplicatedMachine,
+  type ReplicaCallOptions,
+  type ReplicaCalls,
+} from "./machine/replicatedMachine.js";
+import type { StateMachine } from "./machine/stateMachine.js";
 import {
   checkOptions,
   embedOptionNames,
@@ -14,12 +19,7 @@ import {
   isClient,
   resolveOptions,
 } from "./options.js";
-import {
-  ReplicatedMachine,
-  type ReplicaCallOptions,
-  type ReplicaCalls,
-} from "./machine/replicatedMachine.js";
-import type { StateMachine } from "./machine/stateMachine.js";
+import { PublicHandle } from "./publicHandle.js";
 
 /**
  * The settings of a replica. Names that end in `Ms` are in milliseconds, and those that end in `Bytes` in bytes. A

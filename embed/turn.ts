@@ -2,6 +2,7 @@
  * A process can't know beforehand whether it is able to run the node: it may be in a container that is not reachable at the member's
  * address, or have the wrong secret. So the processes of a directory take turns until a peer connects.
  */
+
 import { performance } from "../lib/timers.js";
 
 /** An owner gives way no earlier than this after it has opened its port. */

@@ -1,13 +1,14 @@
 /** What the node's thread starts with, and how its errors reach the application. All else is in proto/embedded.proto. */
+
 import type { MessagePort } from "node:worker_threads";
 import { RemovedError } from "../cluster/node/removedError.js";
 import { StateDivergedError } from "../cluster/replica/stateChecks.js";
 import { ConfigError } from "../lib/configError.js";
 import { asError } from "../lib/errors.js";
 import { StorageError } from "../lib/files/storageError.js";
+import { SplitBrainError } from "../lib/splitBrainError.js";
 import { RpcError } from "../rpc/status.js";
 import type { WorkerOptions } from "./options.js";
-import { SplitBrainError } from "../lib/splitBrainError.js";
 
 export interface WorkerData {
   readonly options: WorkerOptions;

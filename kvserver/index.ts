@@ -3,11 +3,12 @@
  * `startNode`, which adds membership changes, encryption, backups and monitoring.
  * @module
  */
+
+import { knownVersion } from "../cluster/node/peerMode.js";
 import type { Logger } from "../lib/logger.js";
 import type { ApplyChan, Raft, RaftConfig } from "../raft/index.js";
 import type { Persister } from "../raft/persister/index.js";
 import type { RpcService } from "../rpc/index.js";
-import { knownVersion } from "../cluster/node/peerMode.js";
 import { KvServer as Implementation } from "./kvServer.js";
 
 /** What a `KvServer` runs on. */

@@ -3,11 +3,11 @@ import { ClusterNode, type NodeConfig } from "../cluster/node/clusterNode.js";
 import { platform } from "../lib/platform.js";
 import { defaultHistoryMs, unlimitedHistoryMs } from "../proto/limits.js";
 import { extendAdmin } from "./api/admin/routes.js";
-import { KvServer } from "./kvServer.js";
 import { kvFormat } from "./backup/kvFormat.js";
-import type { Settings } from "./settings.js";
 import { chooseCompatibility } from "./cpp/compatibility.js";
+import { KvServer } from "./kvServer.js";
 import { kvDefaults } from "./options.js";
+import type { Settings } from "./settings.js";
 
 export type KvNodeConfig = NodeConfig<Settings>;
 /** A complete node of the key-value store. */

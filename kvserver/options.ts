@@ -9,8 +9,8 @@ import {
   type OptionValues,
 } from "../lib/options.js";
 import { defaultHistoryMs, replicated } from "../proto/limits.js";
-import { isValidOrigin } from "../rpc/http/crossSite.js";
 import { cppPeerTable } from "../raft/cpp/options.js";
+import { isValidOrigin } from "../rpc/http/crossSite.js";
 
 /** The options of `KvServer` that concern C++ nodes and clerks. */
 const cppTable = {

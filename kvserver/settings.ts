@@ -1,8 +1,9 @@
 /** The key-value server's settings. */
+
 import { findConflict, nodeTables } from "../cluster/settings.js";
 import { SettingsSchema, type Conflict, type SettingValues } from "../config/settings.js";
-import { kvDefaults, kvNodeTable, kvTable, type KvNodeOptions } from "./options.js";
 import { chooseCompatibility } from "./cpp/compatibility.js";
+import { kvDefaults, kvNodeTable, kvTable, type KvNodeOptions } from "./options.js";
 
 export const kvTables = { ...nodeTables, replica: kvTable, node: kvNodeTable };
 const schema = new SettingsSchema(kvTables, (values) => {

@@ -2,6 +2,7 @@
  * The one interface through which front ends reach the key-value store. They translate requests and errors; validation,
  * permissions, limits, deadlines and forwarding happen behind it, in the same order for all of them.
  */
+
 import type { RequestCallback, RequestError } from "../cluster/requestError.js";
 import type {
   KeepAliveRequest,
@@ -11,8 +12,8 @@ import type {
   WriteRequest,
 } from "../proto/keyValue.js";
 import type { Init, ReceivedBatch } from "../proto/keyValueCodecs.js";
-import type { MethodDescriptor, StreamSource } from "../rpc/service.js";
 import type { MprpcController } from "../rpc/mprpcController.js";
+import type { MethodDescriptor, StreamSource } from "../rpc/service.js";
 import type { EncodedResult, EntryFormat } from "./state/results.js";
 import type { User } from "./state/users/users.js";
 import type { WatchOptions } from "./watch/events.js";

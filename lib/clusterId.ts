@@ -2,6 +2,7 @@
  * A cluster ID is 16 random bytes, written as 32 hex digits. A cluster that is restored from another one's data inherits
  * the first half, its lineage, so that clients can tell a successor from an unrelated cluster.
  */
+
 import { randomBytes } from "node:crypto";
 
 const lineageDigits = 16;

@@ -1,4 +1,5 @@
 // A named import would fail with a SyntaxError on versions that lack the function.
+
 import zlib from "node:zlib";
 
 if (typeof zlib.crc32 !== "function") {

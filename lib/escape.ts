@@ -1,4 +1,5 @@
 /** Escaping of untrusted bytes and text for terminal output and command-line input. */
+
 import { toLatin1 } from "./bytes.js";
 
 /**

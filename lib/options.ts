@@ -4,6 +4,7 @@
  * An option with a description is a setting: operators can set it in the config file, in the
  * environment or with `--set`, and `npx mprpc-raft docs reference/settings` prints the description.
  */
+
 import { maxTimerMs } from "./environment.js";
 
 /** An option with a validated value. */

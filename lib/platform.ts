@@ -2,6 +2,7 @@
  * Operating system abstraction. The project is tested and benchmarked on Linux; other systems get simpler fallbacks,
  * which are enough to run a client, the code generator and a development cluster.
  */
+
 import type { ChildProcess } from "node:child_process";
 import { readFileSync } from "node:fs";
 import { freemem, totalmem } from "node:os";

@@ -5,6 +5,7 @@
  * Like Go's resolver, this one reads the hosts file, and then queries DNS with the search list of resolv.conf(5). Only
  * the remaining cases go to the system resolver, one at a time.
  */
+
 import dns, { type LookupAddress } from "node:dns";
 import { readFileSync } from "node:fs";
 import { isIP, type LookupFunction } from "node:net";

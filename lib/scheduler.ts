@@ -1,6 +1,6 @@
+import { inBackground } from "./background.js";
 import type { Environment } from "./environment.js";
 import { Fifo } from "./fifo.js";
-import { inBackground } from "./background.js";
 
 /**
  * Long-running work, written as a generator that yields after each step. A step should take well under a millisecond,

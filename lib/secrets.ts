@@ -1,4 +1,5 @@
 /** Operations on the membership secrets (`Members.secrets`). */
+
 import { createHmac, randomBytes, timingSafeEqual } from "node:crypto";
 
 export function createSecret(): string {

@@ -1,4 +1,5 @@
 /** A shortage is a lack of file descriptors, threads or kernel memory. It says nothing about the data, and usually passes. */
+
 import { constants } from "node:os";
 import { backoffMs } from "./backoff.js";
 import { isError } from "./errors.js";

@@ -1,4 +1,5 @@
 /** Process warnings, which report what the application has no listener or log for. */
+
 import { inspect } from "node:util";
 import { getErrorMessage, isError } from "./errors.js";
 import { escapeControls } from "./escape.js";

@@ -1,8 +1,9 @@
 /** Helpers shared by the `KeyValue` codecs: fields, ranges and entries. */
+
 import { noBytes } from "../lib/bytes.js";
 import { varintFieldBytes } from "../lib/varint.js";
-import { tag, writeBytes, writeNumber } from "../rpc/handCodec.js";
 import type { ByteWriter } from "../rpc/byteWriter.js";
+import { tag, writeBytes, writeNumber } from "../rpc/handCodec.js";
 import type { MessageReader } from "../rpc/messageReader.js";
 import type { KvEntry, Range, RangeRead, SortBy } from "./keyValue.js";
 import { replicated } from "./limits.js";

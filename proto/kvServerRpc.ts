@@ -1,4 +1,6 @@
 /** The service of the C++ original. Its messages are compiled by pbjs. */
+
+import { fromPbjs } from "../rpc/pbjs.js";
 import {
   withMethods,
   type Codec,
@@ -6,7 +8,6 @@ import {
   type ServiceDescriptor,
 } from "../rpc/service.js";
 import { RpcError, RpcStatus } from "../rpc/status.js";
-import { fromPbjs } from "../rpc/pbjs.js";
 import { raftKVRpcProctoc as messages } from "./gen/kvServerRPC.js";
 import { schema } from "./gen/kvServerRPC.schema.js";
 

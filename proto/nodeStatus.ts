@@ -1,6 +1,7 @@
 /** Plain-object types for the status messages in maintenance.proto. */
-import { mprpc } from "./index.js";
+
 import { dateNow } from "../lib/timers.js";
+import { mprpc } from "./index.js";
 
 type Fields<Message> = {
   readonly [Name in keyof Message]-?: NonNullable<Message[Name]>;

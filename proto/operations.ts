@@ -2,6 +2,7 @@
  * Operations of `kvServerRpc`, inherited from the C++ implementation. This set is frozen: new operations belong
  * in the `KeyValue` service (see docs/README.md).
  */
+
 import { equalBytes } from "../lib/bytes.js";
 
 const encoder = new TextEncoder();

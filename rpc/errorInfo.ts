@@ -1,4 +1,5 @@
 /** The codec of `google.rpc.ErrorInfo`, the standard detail that carries `RpcError.reason` over every transport. */
+
 import protobuf from "protobufjs/minimal.js";
 
 export const errorInfoType = "google.rpc.ErrorInfo";

@@ -1,7 +1,7 @@
+import { releaseRequests } from "./client/requestSource.js";
 import type { CallOptions, MprpcController } from "./mprpcController.js";
 import type { MethodDescriptor, RpcChannel, StreamFlow, StreamSink } from "./service.js";
 import { MessageQueue } from "./streams/messageQueue.js";
-import { releaseRequests } from "./client/requestSource.js";
 import { prepareCall } from "./stub.js";
 
 /**

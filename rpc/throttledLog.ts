@@ -1,9 +1,9 @@
-import type { Logger } from "../lib/logger.js";
 import { codedError } from "../lib/errors.js";
+import type { Logger } from "../lib/logger.js";
 import { performance } from "../lib/timers.js";
 import { warnWithCause } from "../lib/warnings.js";
-import { RpcError } from "./status.js";
 import type { ServerErrorContext } from "./server/serverErrors.js";
+import { RpcError } from "./status.js";
 
 /** Minimum interval between two log messages. */
 const minIntervalMs = 5_000;

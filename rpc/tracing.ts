@@ -1,9 +1,12 @@
 /** OpenTelemetry tracing: one client span and one server span per call. */
+
 import type { AsyncResource } from "node:async_hooks";
 import type * as OpenTelemetry from "@opentelemetry/api";
 import type { Context, Span, SpanKind, Tracer } from "@opentelemetry/api";
 import { getErrorMessage } from "../lib/errors.js";
 import { packageVersion } from "../lib/version.js";
+import type { ServerAddress } from "./client/dial.js";
+import { InterceptedChannel } from "./client/interceptChannel.js";
 import type {
   CallNext,
   InterceptedCall,
@@ -13,11 +16,9 @@ import type {
 } from "./interceptor.js";
 import { loadOpenTelemetry } from "./loadOpenTelemetry.cjs";
 import type { Metadata } from "./metadata.js";
+import { interceptService } from "./server/interceptService.js";
 import type { MethodDescriptor, RpcChannel, RpcService } from "./service.js";
 import { RpcError, RpcStatus, statusName } from "./status.js";
-import { InterceptedChannel } from "./client/interceptChannel.js";
-import type { ServerAddress } from "./client/dial.js";
-import { interceptService } from "./server/interceptService.js";
 
 type Api = typeof OpenTelemetry;
 

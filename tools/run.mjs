@@ -1,4 +1,5 @@
 // Implements `npm run bench -- NAME` and `npm run soak -- NAME`. Additional arguments are passed to the command.
+
 import { spawnSync } from "node:child_process";
 
 const tool = (file, flags = "") => `node tools/build.mjs tools && node ${flags} build/${file}.js`;

@@ -2,6 +2,7 @@
  * Support for protocol v1 nodes, such as C++ nodes. They serve only a single put, append or get, ignore unknown methods,
  * and deduplicate requests by each client's last request ID.
  */
+
 import { randomInt } from "node:crypto";
 import { noBytes, toLatin1 } from "../../lib/bytes.js";
 import { Err, readErr } from "../../proto/err.js";

@@ -1,15 +1,15 @@
 import { anyAborted } from "../../lib/abortListeners.js";
 import { setAsyncDispose } from "../../lib/asyncDispose.js";
-import { WaitQueue, type QueueEntries } from "./waitQueue.js";
+import { noBytes } from "../../lib/bytes.js";
 import { callOptionNames, type CallOptions } from "../calls/call.js";
-import { ItemStream } from "../itemStream.js";
 import { checkOptions } from "../clerkError.js";
+import { text } from "../codecs.js";
+import { ItemStream } from "../itemStream.js";
 import { toBytes, View } from "../view.js";
 import { leaseOptionNames, type LeaseOptions } from "./lease.js";
 import { Held } from "./lock.js";
 import type { QueueClient } from "./queueClient.js";
-import { noBytes } from "../../lib/bytes.js";
-import { text } from "../codecs.js";
+import { WaitQueue, type QueueEntries } from "./waitQueue.js";
 
 /** Leadership held by this process after winning an election. */
 export class Leadership extends Held {

@@ -2,10 +2,10 @@ import { hostname } from "node:os";
 import { setAsyncDispose } from "../../lib/asyncDispose.js";
 import { formatValue } from "../../lib/errors.js";
 import type { OptionNames } from "../../lib/optionNames.js";
-import { WaitQueue } from "./waitQueue.js";
 import { checkInteger, checkOptions, ClerkError, invalidArgument } from "../clerkError.js";
 import { leaseOptionNames, type LeaseOptions, type ManagedLease } from "./lease.js";
 import type { Holder, QueueClient } from "./queueClient.js";
+import { WaitQueue } from "./waitQueue.js";
 
 /** Options of `withLock`, `lock` and `tryLock`. */
 export interface LockOptions extends LeaseOptions {

@@ -7,6 +7,7 @@
  * The `permits` keys with the lowest create revisions are the holders. A holder remains one until its key is deleted,
  * because create revisions only increase.
  */
+
 import { equalBytes, noBytes, toLatin1 } from "../../lib/bytes.js";
 import {
   OperationKind,

@@ -1,4 +1,5 @@
 /** Writes certificates, keys and revocation lists. Running nodes reload these files when they change. */
+
 import { existsSync } from "node:fs";
 import { appendFile, readdir, readFile } from "node:fs/promises";
 import { basename, dirname, join } from "node:path";

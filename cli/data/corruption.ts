@@ -1,9 +1,9 @@
+import type { NodeInspection } from "../../cluster/backup/inspectDirectory.js";
 import {
   corruptionAdvice,
   type StorageError,
   type StorageErrorCode,
 } from "../../lib/files/storageError.js";
-import type { NodeInspection } from "../../cluster/backup/inspectDirectory.js";
 
 /** A corruption, as reported by the `mprpc-raft data` commands. */
 export interface Corruption {

@@ -1,16 +1,17 @@
 /** `mprpc-raft data list`: a summary of a data directory. */
+
 import path from "node:path";
-import { toHex } from "../../lib/bytes.js";
-import { withoutSecrets } from "../../raft/core/index.js";
-import type { LogReport, SegmentReport } from "../../raft/persister/inspection.js";
-import { exitCodes } from "../commandLine.js";
-import { formatCorruption, isStartable, listCorruptions, type Corruption } from "./corruption.js";
+import type { DataContext } from "../../cluster/backup/dataContext.js";
 import {
   inspect,
   whileLocked,
   type NodeInspection,
 } from "../../cluster/backup/inspectDirectory.js";
-import type { DataContext } from "../../cluster/backup/dataContext.js";
+import { toHex } from "../../lib/bytes.js";
+import { withoutSecrets } from "../../raft/core/index.js";
+import type { LogReport, SegmentReport } from "../../raft/persister/inspection.js";
+import { exitCodes } from "../commandLine.js";
+import { formatCorruption, isStartable, listCorruptions, type Corruption } from "./corruption.js";
 
 /** Resolves to the exit code. */
 export async function list(

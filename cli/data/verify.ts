@@ -1,7 +1,16 @@
 /** `mprpc-raft data verify`: checks every checksum, and that the files are consistent with each other. */
-import type { Inspection } from "../../raft/persister/inspection.js";
-import { StorageError } from "../../lib/files/storageError.js";
+
+import { readBackup } from "../../cluster/backup/backupReader.js";
+import type { DataContext } from "../../cluster/backup/dataContext.js";
+import { formatContent } from "../../cluster/backup/formatEntry.js";
+import { inspectAll, newestSnapshot, whileLocked } from "../../cluster/backup/inspectDirectory.js";
+import { findFormat, readState, snapshotChunks } from "../../cluster/backup/readState.js";
+import { describeBackup } from "../../cluster/backup/writeBackup.js";
+import type { StateFormat } from "../../cluster/stateFormat.js";
+import { kvFormat } from "../../kvserver/backup/kvFormat.js";
 import { toHex } from "../../lib/bytes.js";
+import { StorageError } from "../../lib/files/storageError.js";
+import type { Inspection } from "../../raft/persister/inspection.js";
 import { exitCodes } from "../commandLine.js";
 import {
   describeCorruption,
@@ -10,14 +19,6 @@ import {
   listCorruptions,
   type Corruption,
 } from "./corruption.js";
-import { inspectAll, newestSnapshot, whileLocked } from "../../cluster/backup/inspectDirectory.js";
-import { formatContent } from "../../cluster/backup/formatEntry.js";
-import { readBackup } from "../../cluster/backup/backupReader.js";
-import { findFormat, readState, snapshotChunks } from "../../cluster/backup/readState.js";
-import type { StateFormat } from "../../cluster/stateFormat.js";
-import type { DataContext } from "../../cluster/backup/dataContext.js";
-import { describeBackup } from "../../cluster/backup/writeBackup.js";
-import { kvFormat } from "../../kvserver/backup/kvFormat.js";
 
 interface Verdict {
   readonly good: boolean;

@@ -1,7 +1,8 @@
 /** Encodings of keys and values in arguments and output: UTF-8, hexadecimal or escaped. */
+
 import { isUtf8 } from "node:buffer";
-import { UsageError } from "../commandLine.js";
 import { escapeBytes, escapeControls, unescapeBytes } from "../../lib/escape.js";
+import { UsageError } from "../commandLine.js";
 
 /** With neither flag, keys and values are UTF-8. */
 export interface Notation {

@@ -1,7 +1,8 @@
 /** `mprpc-raft kv txn`: parses a transaction from JSON. */
+
 import type { KeyValue, KeyRange, Namespace, Transaction } from "../../clerk/index.js";
-import { UsageError } from "../commandLine.js";
 import { getErrorMessage } from "../../lib/errors.js";
+import { UsageError } from "../commandLine.js";
 import { parseBytes, parseLeaseId, shorten, type Notation } from "./notation.js";
 
 /** One result for each "read". */

@@ -1,7 +1,8 @@
 /** Prints the results of `mprpc-raft kv` as tables, or as one JSON object per line. */
+
 import type { KeyValue, WatchEvent } from "../../clerk/index.js";
-import type { Terminal } from "../commandLine.js";
 import { printableJson } from "../../lib/escape.js";
+import type { Terminal } from "../commandLine.js";
 import { displayBytes, encodeBytes, type Notation } from "./notation.js";
 
 /** The value is undefined in keys-only listings. */

@@ -1,6 +1,7 @@
 /** Computes a cluster's fault tolerance before and after a membership change. */
-import type { MemberList } from "../../clerk/index.js";
+
 import type { Clerk } from "../../clerk/clerk.js";
+import type { MemberList } from "../../clerk/index.js";
 import { quorumLossAdvice } from "../../cluster/admin/diagnosis/availability.js";
 import {
   getQuorum,

@@ -1,4 +1,5 @@
 /** What is left to do after a member has been removed. See "Limits" in docs/reference/threat-model.md. */
+
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import type { ClusterMember, MemberList } from "../../clerk/index.js";

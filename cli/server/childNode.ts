@@ -1,7 +1,7 @@
 import { spawn, type ChildProcess } from "node:child_process";
 import { closeSync, openSync, writeSync } from "node:fs";
-import { exitCodes } from "../commandLine.js";
 import { platform } from "../../lib/platform.js";
+import { exitCodes } from "../commandLine.js";
 
 /** Exit status of a node's process. */
 export interface ChildExit {

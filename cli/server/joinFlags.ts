@@ -1,14 +1,15 @@
 /** The `mprpc-raft server` flags for joining a cluster. */
+
+import type { JoinOptions } from "../../cluster/node/join.js";
+import { defaultNodePort } from "../../cluster/options.js";
 import {
   formatAddress,
   formatInvalidAddress,
   parseAddress,
   wildcardHosts,
 } from "../../lib/address.js";
-import { parseInteger, UsageError, type Values } from "../commandLine.js";
 import type { ServerAddress } from "../../rpc/index.js";
-import type { JoinOptions } from "../../cluster/node/join.js";
-import { defaultNodePort } from "../../cluster/options.js";
+import { parseInteger, UsageError, type Values } from "../commandLine.js";
 
 export const joinFlags = {
   "--join <host:port>": `join the cluster through these comma-separated members, or restart a node that

@@ -1,9 +1,27 @@
 /** `mprpc-raft server`: runs one node in this process, or every node of a config file as a child process. */
+
 import { existsSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { setFlagsFromString } from "node:v8";
+import type { StartMode } from "../../cluster/node/nodeStorage.js";
+import { getAdminPort, nodeDefaults } from "../../cluster/options.js";
 import { MprpcConfig, type NodeAddress, formatConfigFile } from "../../config/mprpcConfig.js";
+import { readSettings, type Settings } from "../../kvserver/settings.js";
+import { formatAddress, isLoopbackHost, wildcardHosts } from "../../lib/address.js";
+import { ConfigError } from "../../lib/configError.js";
+import { getErrorCode, getErrorMessage } from "../../lib/errors.js";
 import { resolveDataLinks } from "../../lib/files/links.js";
+import {
+  loadSharedSecret,
+  checkCredential,
+  getCredentialVariable,
+} from "../../lib/files/secretFile.js";
+import { freePorts } from "../../lib/freePorts.js";
+import { packageVersion } from "../../lib/version.js";
+import { Maintenance_Stub } from "../../proto/index.js";
+import { MprpcChannel } from "../../rpc/mprpcChannel.js";
+import { checkSecret, createSecretTls } from "../../rpc/tls/sharedSecret.js";
+import { createClientTlsOptions } from "../../rpc/tls/tlsDirectory.js";
 import {
   exitCodes,
   parseInteger,
@@ -13,28 +31,15 @@ import {
   type Terminal,
   type Values,
 } from "../commandLine.js";
-import { ConfigError } from "../../lib/configError.js";
-import {
-  loadSharedSecret,
-  checkCredential,
-  getCredentialVariable,
-} from "../../lib/files/secretFile.js";
-import { packageVersion } from "../../lib/version.js";
 import { resolvePackageFile } from "../packageFile.js";
-import { Maintenance_Stub } from "../../proto/index.js";
-import { MprpcChannel } from "../../rpc/mprpcChannel.js";
-import { checkSecret, createSecretTls } from "../../rpc/tls/sharedSecret.js";
-import { createClientTlsOptions } from "../../rpc/tls/tlsDirectory.js";
-import { readSettings, type Settings } from "../../kvserver/settings.js";
+import { parseAddressList, joinFlags, parseJoinOptions, parseOwnAddress } from "./joinFlags.js";
 import {
   checkLaunchDirectory,
   launch,
   type LaunchedStatus,
   type SignalSource,
 } from "./launcher.js";
-import type { StartMode } from "../../cluster/node/nodeStorage.js";
 import { ScriptSignals, stopWhenParentDies } from "./parentWatch.js";
-import { parseAddressList, joinFlags, parseJoinOptions, parseOwnAddress } from "./joinFlags.js";
 import {
   logLevels,
   noConfigFile,
@@ -45,10 +50,6 @@ import {
   type RunningNode,
 } from "./runNode.js";
 import { storageExitCode } from "./storageExitCode.js";
-import { getErrorCode, getErrorMessage } from "../../lib/errors.js";
-import { freePorts } from "../../lib/freePorts.js";
-import { getAdminPort, nodeDefaults } from "../../cluster/options.js";
-import { formatAddress, isLoopbackHost, wildcardHosts } from "../../lib/address.js";
 
 const description = `Runs the nodes of a replicated key-value store. Without -i, runs every node in
 the config file as a child process until Ctrl-C. With --join, adds a new node

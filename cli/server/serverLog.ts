@@ -1,4 +1,5 @@
 /** A server's log, which goes to stdout and never waits for its reader. */
+
 import pino from "pino";
 import { MiB } from "../../lib/bytes.js";
 import type { Logger } from "../../lib/logger.js";

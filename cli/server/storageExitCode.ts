@@ -1,10 +1,10 @@
-import { RemovedError } from "../../cluster/node/removedError.js";
-import { exitCodes } from "../commandLine.js";
-import { UnknownVersionError } from "../../raft/core/index.js";
-import { StorageError, type StorageErrorCode } from "../../lib/files/storageError.js";
 import { UnknownCommandError } from "../../cluster/commandHead.js";
+import { RemovedError } from "../../cluster/node/removedError.js";
 import { StateDivergedError } from "../../cluster/replica/stateChecks.js";
+import { StorageError, type StorageErrorCode } from "../../lib/files/storageError.js";
 import { SplitBrainError } from "../../lib/splitBrainError.js";
+import { UnknownVersionError } from "../../raft/core/index.js";
+import { exitCodes } from "../commandLine.js";
 
 const exitCodeByStorageError: Readonly<Record<StorageErrorCode, number>> = {
   LOCKED: exitCodes.directory,

@@ -1,15 +1,15 @@
+import type { Logger } from "../../lib/logger.js";
+import { clearTimeout, performance, setTimeout } from "../../lib/timers.js";
 import { type LoadStatus, type NodeStatus, withDefaults } from "../../proto/nodeStatus.js";
 import type { StatusDetail } from "../accessPolicy.js";
+import type { LoadMeter } from "../status/loadMeter.js";
 import { redactStatus } from "../status/maintenanceService.js";
 import type { Latency, Point, Stage, StageName } from "./apiTypes.js";
 import { diagnose, type Verdict } from "./diagnosis/diagnosis.js";
 import { FindingLog } from "./findingLog.js";
-import type { Logger } from "../../lib/logger.js";
-import type { LoadMeter } from "../status/loadMeter.js";
 import { findLeader, observe, type Observation, type ObserverConfig } from "./observer.js";
 import { Timeline } from "./timeline.js";
 import { Trends } from "./trends.js";
-import { clearTimeout, performance, setTimeout } from "../../lib/timers.js";
 
 export interface ClusterViewConfig {
   readonly replica: ObserverConfig;

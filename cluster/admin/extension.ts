@@ -1,7 +1,7 @@
 import type { NodeStatus, ServerStatus } from "../../proto/nodeStatus.js";
+import type { Figure } from "./apiTypes.js";
 import type { Handler } from "./http/adminServer.js";
 import type { MetricFamily } from "./metrics.js";
-import type { Figure } from "./apiTypes.js";
 
 /** What an application adds to the admin port. */
 export interface AdminExtension {

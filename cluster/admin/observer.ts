@@ -1,10 +1,10 @@
 import { getErrorMessage } from "../../lib/errors.js";
 import { dateNow } from "../../lib/timers.js";
 import { measureClock, toStatus, withDefaults, type NodeStatus } from "../../proto/nodeStatus.js";
+import { getReason } from "../../rpc/status.js";
 import type { ReplicaServer } from "../replicaServer.js";
 import { probeLinks, requestStatus } from "../status/probeLinks.js";
 import { Reachability } from "./diagnosis/reachability.js";
-import { getReason } from "../../rpc/status.js";
 
 export type ObserverConfig = Pick<ReplicaServer, "raft" | "status">;
 

@@ -1,10 +1,10 @@
+import { dateNow } from "../../lib/timers.js";
 import type { NodeStatus } from "../../proto/nodeStatus.js";
 import type { Members } from "../../raft/core/index.js";
 import type { TimelineEvent } from "./apiTypes.js";
 import type { Verdict } from "./diagnosis/diagnosis.js";
 import { getFindingKey } from "./findingLog.js";
 import { findLeader, type Observation } from "./observer.js";
-import { dateNow } from "../../lib/timers.js";
 
 const maxEvents = 500;
 const roleChanges = {

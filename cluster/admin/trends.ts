@@ -1,5 +1,5 @@
-import type { ServerStatus } from "../../proto/nodeStatus.js";
 import { formatBytes } from "../../lib/bytes.js";
+import type { ServerStatus } from "../../proto/nodeStatus.js";
 import type { Finding, Forecast } from "./apiTypes.js";
 import { caRotationAdvice, getRenewalAdvice } from "./diagnosis/certificates.js";
 import { findLeader, type Observation } from "./observer.js";

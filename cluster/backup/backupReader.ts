@@ -1,7 +1,9 @@
 import { createHash } from "node:crypto";
 import { equalBytes, getU32 } from "../../lib/bytes.js";
-import { readPart, type StorageFile, type StorageFs, withFile } from "../../lib/files/storageFs.js";
 import { getHeaderChecksum } from "../../lib/files/fileFormat.js";
+import { readPart, type StorageFile, type StorageFs, withFile } from "../../lib/files/storageFs.js";
+import { SnapshotFormatError } from "../rawStateMachine.js";
+import type { StateFormat } from "../stateFormat.js";
 import {
   BackupError,
   backupHeaderBytes,
@@ -18,8 +20,6 @@ import {
   type BackupTrailer,
 } from "./backupFormat.js";
 import type { DataContext } from "./dataContext.js";
-import type { StateFormat } from "../stateFormat.js";
-import { SnapshotFormatError } from "../rawStateMachine.js";
 import { selectFormat } from "./opaqueFormat.js";
 import { ProgressBar } from "./progressBar.js";
 

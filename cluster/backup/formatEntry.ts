@@ -1,4 +1,5 @@
 /** Formats log entries for `mprpc-raft data dump`, one per line. */
+
 import { toHex } from "../../lib/bytes.js";
 import { escapeBytes } from "../../lib/escape.js";
 import {

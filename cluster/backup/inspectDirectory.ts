@@ -1,5 +1,9 @@
 /** Read-only access to a stopped node's data directory, under the directory lock. */
+
 import { join } from "node:path";
+import { getErrorCode } from "../../lib/errors.js";
+import { StorageError } from "../../lib/files/storageError.js";
+import { type StorageFs, withFile } from "../../lib/files/storageFs.js";
 import { EntryType, decodeMembers, type Members } from "../../raft/core/index.js";
 import {
   inspectDirectory,
@@ -10,17 +14,14 @@ import {
 } from "../../raft/persister/inspection.js";
 import { segmentSequence } from "../../raft/persister/log/segment.js";
 import { parseSnapshotName } from "../../raft/persister/snapshot/snapshotFormat.js";
-import { getErrorCode } from "../../lib/errors.js";
-import { StorageError } from "../../lib/files/storageError.js";
-import { type StorageFs, withFile } from "../../lib/files/storageFs.js";
 import {
   checkMemberFile,
   findClusterId,
   getMemberFilePath,
   readMemberFile,
 } from "../identity/memberFile.js";
-import { ProgressBar } from "./progressBar.js";
 import type { DataContext } from "./dataContext.js";
+import { ProgressBar } from "./progressBar.js";
 
 /** An `Inspection` that also covers the member file. It includes neither the member key nor the file's secrets. */
 export interface NodeInspection extends Inspection {

@@ -2,9 +2,15 @@
  * Starts a new cluster from the data of an old one, for restore and recovery. Only one node is written. The others join
  * it, so the new cluster ID never has to be passed between machines.
  */
+
+import { readdir, rm } from "node:fs/promises";
+import path from "node:path";
 import { noBytes, toHex } from "../../lib/bytes.js";
+import { getErrorCode } from "../../lib/errors.js";
 import { resolveDataLinks } from "../../lib/files/links.js";
+import type { StorageFs } from "../../lib/files/storageFs.js";
 import { checkStoreUser } from "../../lib/files/storeUser.js";
+import { dateNow } from "../../lib/timers.js";
 import {
   decodeClusterId,
   firstVersion,
@@ -14,21 +20,16 @@ import {
   type LogEntry,
   type SnapshotMeta,
 } from "../../raft/core/index.js";
-import type { StorageFs } from "../../lib/files/storageFs.js";
-import type { SnapshotWriter } from "../../raft/persister/persister.js";
+import { MemberKey } from "../../raft/handshake/memberKey.js";
 import { WalPersister, type WalPersisterOptions } from "../../raft/persister/index.js";
+import type { StorageOptions } from "../../raft/persister/options.js";
+import type { SnapshotWriter } from "../../raft/persister/persister.js";
+import { isForStateMachine } from "../commandHead.js";
 import { createCluster, withIdentities } from "../identity/bootstrap.js";
 import { getMemberFilePath, writeMemberFile } from "../identity/memberFile.js";
 import { assertNotInUse, isQuarantined } from "../identity/quarantine.js";
 import { findNodeIds } from "../nodeDirectories.js";
-import { MemberKey } from "../../raft/handshake/memberKey.js";
-import { isForStateMachine } from "../commandHead.js";
 import type { Chunks, StateFormat, Successor } from "../stateFormat.js";
-import { readdir, rm } from "node:fs/promises";
-import path from "node:path";
-import { getErrorCode } from "../../lib/errors.js";
-import { dateNow } from "../../lib/timers.js";
-import type { StorageOptions } from "../../raft/persister/options.js";
 import { DataError, type DataContext } from "./dataContext.js";
 
 /** What a new cluster starts with. */

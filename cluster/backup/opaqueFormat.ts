@@ -1,5 +1,5 @@
-import { customPrefix } from "../../proto/nodeStatus.js";
 import { escapeBytes } from "../../lib/escape.js";
+import { customPrefix } from "../../proto/nodeStatus.js";
 import { getLogTime, headBytes } from "../commandHead.js";
 import {
   decodeOpaqueHeader,
@@ -8,8 +8,8 @@ import {
   type OpaqueHeader,
 } from "../opaqueState.js";
 import { SnapshotFormatError } from "../rawStateMachine.js";
-import { valueField } from "./formatEntry.js";
 import type { StateFormat, StateSink } from "../stateFormat.js";
+import { valueField } from "./formatEntry.js";
 
 /** The format of a custom state machine: see opaqueState.ts. */
 export function createOpaqueFormat(application: string | undefined): StateFormat {

@@ -1,4 +1,5 @@
 /** Reports the progress of a long operation: a progress bar on a TTY, periodic lines otherwise. */
+
 import { formatBytes } from "../../lib/bytes.js";
 import type { StorageFs } from "../../lib/files/storageFs.js";
 import { Interrupted, type DataContext } from "./dataContext.js";

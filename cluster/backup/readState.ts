@@ -1,15 +1,16 @@
 /** Streams the state from a snapshot file, holding one chunk in memory at a time. */
-import type { LogEntry, SnapshotMeta } from "../../raft/core/index.js";
+
 import { corruptionError, StorageError } from "../../lib/files/storageError.js";
 import type { StorageFs } from "../../lib/files/storageFs.js";
+import type { LogEntry, SnapshotMeta } from "../../raft/core/index.js";
 import type { Inspection, StartingPoint } from "../../raft/persister/inspection.js";
 import { snapshotHeaderBytes } from "../../raft/persister/snapshot/snapshotFormat.js";
 import { FileSnapshotReader } from "../../raft/persister/snapshot/snapshotReader.js";
 import { isOpaqueCommand } from "../opaqueState.js";
 import { SnapshotFormatError } from "../rawStateMachine.js";
+import type { Chunks, StateFormat, StateSink } from "../stateFormat.js";
 import { newestSnapshot, type NodeInspection } from "./inspectDirectory.js";
 import { createOpaqueFormat, selectFormat } from "./opaqueFormat.js";
-import type { Chunks, StateFormat, StateSink } from "../stateFormat.js";
 
 const readBytes = 256 * 1024;
 

@@ -1,10 +1,11 @@
 /** Reads and writes `joined`, which tells a node without a configured ID which member it is. */
+
 import path from "node:path";
 import { ConfigError } from "../../lib/configError.js";
 import { getErrorMessage } from "../../lib/errors.js";
+import { checkFileFormat, fileFormat } from "../../lib/files/fileFormat.js";
 import { nodeFs } from "../../lib/files/nodeFs.js";
 import { readPart, replaceFile, withFile } from "../../lib/files/storageFs.js";
-import { checkFileFormat, fileFormat } from "../../lib/files/fileFormat.js";
 import { exists, isQuarantined } from "./quarantine.js";
 
 /** The content of `joined`. */

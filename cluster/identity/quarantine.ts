@@ -6,11 +6,14 @@
  * The marker is a copy of the member file, so the node keeps its identity, its cluster and the revocations that it knows
  * of. Without the marker, a node that crashes midway could mistake itself for a new node and bootstrap a new cluster.
  */
+
 import path from "node:path";
 import { getErrorCode } from "../../lib/errors.js";
-import type { Logger } from "../../lib/logger.js";
+import { formatFileTimestamp } from "../../lib/files/fileTimestamp.js";
 import { nodeFs } from "../../lib/files/nodeFs.js";
 import type { StorageFs } from "../../lib/files/storageFs.js";
+import type { Logger } from "../../lib/logger.js";
+import { MemberKey } from "../../raft/handshake/memberKey.js";
 import { findNodeIds } from "../nodeDirectories.js";
 import {
   getMemberFilePath,
@@ -18,8 +21,6 @@ import {
   writeMemberFile,
   type MemberState,
 } from "./memberFile.js";
-import { MemberKey } from "../../raft/handshake/memberKey.js";
-import { formatFileTimestamp } from "../../lib/files/fileTimestamp.js";
 
 /** Quarantines a data directory by renaming it, so that a new one can be created. Nothing is deleted. */
 export async function quarantine(directory: string, log: Logger, fs = nodeFs): Promise<void> {

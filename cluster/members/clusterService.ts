@@ -1,3 +1,4 @@
+import { delay } from "../../lib/environment.js";
 import { Cluster, type mprpc } from "../../proto/index.js";
 import {
   nativeVersion,
@@ -7,10 +8,10 @@ import {
   type MemberRole,
   type Members,
 } from "../../raft/core/index.js";
-import type { Raft } from "../../raft/raft.js";
 import { NodeIdentity } from "../../raft/handshake/nodeHandshake.js";
-import { RpcError, RpcStatus } from "../../rpc/status.js";
+import type { Raft } from "../../raft/raft.js";
 import type { MprpcController } from "../../rpc/mprpcController.js";
+import { RpcError, RpcStatus } from "../../rpc/status.js";
 import { requireAdmin, type ReplicaParts } from "../replica/replicaParts.js";
 import { notLeaderError, preconditionError, unavailable } from "../requestError.js";
 import {
@@ -20,7 +21,6 @@ import {
   updateMember,
   type NewMember,
 } from "./memberChanges.js";
-import { delay } from "../../lib/environment.js";
 
 type MemberList = mprpc.cluster.v1.MemberList.$Properties;
 

@@ -1,16 +1,16 @@
 import type { Logger } from "../../lib/logger.js";
 import type { NodeHandshakeOptions } from "../../raft/raftRpcUtil/index.js";
+import type { RpcProvider } from "../../rpc/rpcProvider.js";
 import type { RpcService } from "../../rpc/service.js";
 import type { RpcError } from "../../rpc/status.js";
-import type { RpcProvider } from "../../rpc/rpcProvider.js";
 import type { AdminExtension } from "../admin/extension.js";
 import type { PageAddress } from "../admin/http/adminServer.js";
 import type { MetricFamily } from "../admin/metrics.js";
-import type { StateFormat } from "../stateFormat.js";
 import type { ReplicaServer, ReplicaServerConfig } from "../replicaServer.js";
 import type { NodeSettings } from "../settings.js";
-import type { NodeSecurity, NodeSecurityOptions } from "./nodeSecurity.js";
+import type { StateFormat } from "../stateFormat.js";
 import type { NodeSite } from "./nodeBootstrap.js";
+import type { NodeSecurity, NodeSecurityOptions } from "./nodeSecurity.js";
 import type { PeerMode } from "./peerMode.js";
 
 /** What a `ClusterNode` runs: the key-value store, or another state machine. */

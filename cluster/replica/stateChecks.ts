@@ -1,6 +1,6 @@
+import { noBytes } from "../../lib/bytes.js";
 import type { Environment } from "../../lib/environment.js";
 import type { Logger } from "../../lib/logger.js";
-import { noBytes } from "../../lib/bytes.js";
 import { MaintenanceMethods, type mprpc } from "../../proto/index.js";
 import { nativeVersion, getVoterIds } from "../../raft/core/index.js";
 import type { Raft } from "../../raft/raft.js";

@@ -1,4 +1,5 @@
 // Reads the public API from the built declarations of the package's entry points.
+
 import * as fs from "node:fs";
 import path from "node:path";
 import { Application, Comment, Converter, ReflectionKind } from "typedoc";

@@ -1,5 +1,6 @@
 // Usage: npm run docs [-- --update]
 // Builds the documentation site into docs/site/build/html, and checks the API report. With --update, rewrites the report.
+
 import * as fs from "node:fs";
 import { parseArgs } from "node:util";
 import { build } from "vitepress";

@@ -1,4 +1,5 @@
 // Collects the site's pages from the repository's Markdown, checks their references, and derives the navigation.
+
 import * as fs from "node:fs";
 import { posix as path } from "node:path";
 

@@ -1,18 +1,18 @@
-import type { Application } from "../../cluster/node/application.js";
 import { headBytes, withHead } from "../../cluster/commandHead.js";
+import type { Application } from "../../cluster/node/application.js";
 import { opaqueKind } from "../../cluster/opaqueState.js";
 import type { PendingRequest } from "../../cluster/replica/pendingRequests.js";
-import { RequestError } from "../../cluster/requestError.js";
 import type { ReplicaServerConfig } from "../../cluster/replicaServer.js";
+import { RequestError } from "../../cluster/requestError.js";
 import { findConflict, nodeTables } from "../../cluster/settings.js";
 import { SettingsSchema } from "../../config/settings.js";
+import { MachineDriver, mprpc } from "../../proto/index.js";
 import { customPrefix } from "../../proto/nodeStatus.js";
-import { RpcError, RpcStatus } from "../../rpc/status.js";
 import type { MprpcController } from "../../rpc/mprpcController.js";
+import { RpcError, RpcStatus } from "../../rpc/status.js";
 import type { CustomMachine } from "../workerData.js";
 import { CustomServer } from "./customServer.js";
 import { RemoteMachine, StepQueue } from "./remoteMachine.js";
-import { MachineDriver, mprpc } from "../../proto/index.js";
 
 const schema = new SettingsSchema(nodeTables, findConflict);
 /** Reads and validates a replica's settings: see `SettingsSchema.read`. */

@@ -1,3 +1,4 @@
+import { ClerkError, invalidArgument, type ClerkErrorCode } from "../../clerk/clerkError.js";
 import { json, type ValueCodec } from "../../clerk/codecs.js";
 import { listenToAbort, stopListeningToAbort } from "../../lib/abortListeners.js";
 import { backoffMs } from "../../lib/backoff.js";
@@ -14,15 +15,14 @@ import { formatValue, getErrorMessage } from "../../lib/errors.js";
 import { Fifo } from "../../lib/fifo.js";
 import { checkOptionNames, type OptionNames } from "../../lib/optionNames.js";
 import { queueMicrotask } from "../../lib/timers.js";
+import { MachineDriver_Stub, mprpc } from "../../proto/index.js";
 import type { MprpcChannel } from "../../rpc/mprpcChannel.js";
 import { MprpcController } from "../../rpc/mprpcController.js";
 import { RpcError } from "../../rpc/status.js";
 import { processWide } from "../processWide.js";
 import type { CustomMachine } from "../workerData.js";
 import { MachineRunner, toBytes } from "./machineRunner.js";
-import { ClerkError, invalidArgument, type ClerkErrorCode } from "../../clerk/clerkError.js";
 import type { StateMachine } from "./stateMachine.js";
-import { MachineDriver_Stub, mprpc } from "../../proto/index.js";
 
 /** The deadline and cancellation of `propose` or `readBarrier`. */
 export interface ReplicaCallOptions {

@@ -1,3 +1,4 @@
+import { MessageChannel } from "node:worker_threads";
 import type { ValueCodec } from "../../clerk/codecs.js";
 import { ClusterNode } from "../../cluster/node/clusterNode.js";
 import type { NodeSettings } from "../../cluster/settings.js";
@@ -14,7 +15,6 @@ import {
   type SharedNodeOptions,
   type TestClusterOptions,
 } from "./localCluster.js";
-import { MessageChannel } from "node:worker_threads";
 
 /** The type of the commands that a state machine applies. */
 export type CommandOf<Machine extends StateMachine> = Parameters<Machine["apply"]>[0];

@@ -1,7 +1,7 @@
-import type { MprpcConfig } from "../../config/mprpcConfig.js";
 import type { Application } from "../../cluster/node/application.js";
 import type { ReplicaServer } from "../../cluster/replicaServer.js";
 import type { NodeSettings } from "../../cluster/settings.js";
+import type { MprpcConfig } from "../../config/mprpcConfig.js";
 import type { Principal } from "../../rpc/peerIdentity.js";
 import type { LeaseReaper } from "./leaseReaper.js";
 

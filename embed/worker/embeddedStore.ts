@@ -1,4 +1,6 @@
 /** The key-value store in a worker thread. */
+
+import { chooseCompatibility } from "../../kvserver/cpp/compatibility.js";
 import { kvApplication } from "../../kvserver/kvNode.js";
 import type { KvServer } from "../../kvserver/kvServer.js";
 import { readSettings, type Settings } from "../../kvserver/settings.js";
@@ -7,7 +9,6 @@ import { MiB } from "../../lib/bytes.js";
 import { platform } from "../../lib/platform.js";
 import type { EmbeddedApplication } from "./embeddedApplication.js";
 import { LeaseReaper } from "./leaseReaper.js";
-import { chooseCompatibility } from "../../kvserver/cpp/compatibility.js";
 
 /** The default quota leaves most of the memory to the application. */
 const memoryShare = 1 / 4;

@@ -1,4 +1,5 @@
 // An Express application whose instances share sessions, a rate limit, flags, a queue and a cron job, without a database server.
+
 import { randomUUID } from "node:crypto";
 import { once } from "node:events";
 import express from "express";

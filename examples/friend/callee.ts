@@ -1,4 +1,5 @@
 /** Example server: serves FriendService until SIGINT or SIGTERM. Arguments: [PORT [HOST]] */
+
 import { createService, RpcProvider } from "mprpc-raft/rpc";
 import { ReflectionService } from "mprpc-raft/rpc/services";
 import { FiendServiceRpc } from "./service.js";

@@ -1,4 +1,5 @@
 /** Example client: prints a user's friends. Arguments: [USER [PORT [HOST]]] */
+
 import { createStub, MprpcChannel, RpcError } from "mprpc-raft/rpc";
 import { FiendServiceRpc } from "./service.js";
 

@@ -1,10 +1,10 @@
 /** Formats the store's log commands for `mprpc-raft data dump`. */
+
 import { valueField } from "../../cluster/backup/formatEntry.js";
 import { getLogTime } from "../../cluster/commandHead.js";
 import { noBytes } from "../../lib/bytes.js";
 import { escapeBytes } from "../../lib/escape.js";
 import { OperationKind, type KvOperation, type WriteRequest } from "../../proto/keyValue.js";
-import { decodeCredential } from "../state/users/clients.js";
 import { decodeBoostOp } from "../state/cpp/boostOp.js";
 import {
   accessKind,
@@ -21,6 +21,7 @@ import {
   sessionKind,
   writeKind,
 } from "../state/log/entries.js";
+import { decodeCredential } from "../state/users/clients.js";
 
 const kindNames = Object.keys(OperationKind);
 

@@ -1,6 +1,7 @@
 /** Everything that depends on whether the cluster may contain C++ nodes. Only this file reads `commandCodec`. */
-import { cppDirectoryRules } from "../../cluster/node/cpp/fixedMembership.js";
+
 import type { PeerModeConfig } from "../../cluster/node/application.js";
+import { cppDirectoryRules } from "../../cluster/node/cpp/fixedMembership.js";
 import { nativePeerMode, type PeerMode } from "../../cluster/node/peerMode.js";
 import { nodeRaftDefaults } from "../../cluster/settings.js";
 import type { Conflict } from "../../config/settings.js";
@@ -9,8 +10,8 @@ import { ConfigError } from "../../lib/configError.js";
 import { raftDefaults, type RaftOptions } from "../../raft/options.js";
 import { HealthService } from "../../rpc/services/index.js";
 import type { KvNodeOptions, KvOptions } from "../options.js";
-import { encodeBoostOp, isBoostOp } from "../state/cpp/boostOp.js";
 import { ArchiveError } from "../state/cpp/boostArchive.js";
+import { encodeBoostOp, isBoostOp } from "../state/cpp/boostOp.js";
 import { mixedNoop, type OpRules } from "../state/cpp/opEntries.js";
 
 export interface Compatibility extends OpRules {

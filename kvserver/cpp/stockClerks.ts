@@ -2,6 +2,7 @@
  * A stock clerk is the original's clerk in a program that does not call `srand`. Every such process generates the same
  * ClientIds and numbers its requests from 1, so nothing distinguishes its retry from another process's new write.
  */
+
 import { toLatin1 } from "../../lib/bytes.js";
 import type { CallOrigin } from "../../rpc/mprpcController.js";
 

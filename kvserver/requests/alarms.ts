@@ -2,11 +2,12 @@
  * Alarms that an administrator raises, as in etcd. They are part of the member list, which the leader consults before it
  * appends a write, so an alarm affects exactly the writes that would follow it in the log.
  */
+
 import { preconditionError, RequestError } from "../../cluster/requestError.js";
 import type { Txn } from "../../proto/keyValue.js";
 import type { Alarm, Members } from "../../raft/core/index.js";
-import { listOperations, operationRules } from "../state/log/operationRules.js";
 import type { VersionedStore } from "../mvcc/versionedStore.js";
+import { listOperations, operationRules } from "../state/log/operationRules.js";
 import { noKeys } from "../state/users/keyRanges.js";
 
 /** The most severe first. */

@@ -7,10 +7,10 @@ import { KvMaintenanceMethods } from "../../proto/index.js";
 import { probeTimeoutMs, unlimitedHistoryMs } from "../../proto/limits.js";
 import { MprpcController } from "../../rpc/mprpcController.js";
 import type { KvOptions } from "../options.js";
-import { encodeHistoryEntry, type Retention } from "../state/log/entries.js";
 import type { KvStateMachine } from "../state/kvStateMachine.js";
-import type { StorageQuota } from "./storageQuota.js";
+import { encodeHistoryEntry, type Retention } from "../state/log/entries.js";
 import { RevisionTimes, type RevisionAge } from "./revisionTimes.js";
+import type { StorageQuota } from "./storageQuota.js";
 
 export type RetentionPolicy = Pick<Retention, "maxAgeMs" | "maxBytes">;
 

@@ -1,13 +1,14 @@
 import { KiB, noBytes } from "../../lib/bytes.js";
+import { copyBytes } from "../../lib/freshBytes.js";
 import type { Job } from "../../lib/scheduler.js";
 import { OperationKind, Outcome, type KvEntry } from "../../proto/keyValue.js";
 import { noEntry, none } from "../../proto/keyValueParts.js";
-import type { User } from "../state/users/users.js";
+import type { KvStateMachine } from "../state/kvStateMachine.js";
 import type { CostLimits } from "../state/log/entries.js";
-import { Cost, TxnFailure } from "../state/transactionCost.js";
 import { entryOverheadBytes } from "../state/rangeReader.js";
 import { createResult, type Output } from "../state/results.js";
-import type { KvStateMachine } from "../state/kvStateMachine.js";
+import { Cost, TxnFailure } from "../state/transactionCost.js";
+import type { User } from "../state/users/users.js";
 import type {
   LeaseInfo,
   LeaseListing,
@@ -15,7 +16,6 @@ import type {
   LeaseQuery,
   LeaseReply,
 } from "../store.js";
-import { copyBytes } from "../../lib/freshBytes.js";
 
 /**
  * Lists leases, or the keys of one lease. Leases have no history, so the state must not change until the job has

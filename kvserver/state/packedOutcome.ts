@@ -5,6 +5,7 @@
  * The code is normally the `Outcome`. Two extra codes mark writes that were applied but changed nothing, such as
  * deleting a missing key, and so did not increment the revision.
  */
+
 import { Outcome } from "../../proto/keyValue.js";
 
 export type PackedOutcome = number;

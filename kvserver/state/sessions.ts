@@ -1,7 +1,7 @@
-import { replicated } from "../../proto/limits.js";
-import { ByteHash } from "../mvcc/byteHash.js";
 import { compareBytes, equalBytes, noBytes } from "../../lib/bytes.js";
 import { Outcome } from "../../proto/keyValue.js";
+import { replicated } from "../../proto/limits.js";
+import { ByteHash } from "../mvcc/byteHash.js";
 import { HashIndex } from "../mvcc/hashIndex.js";
 import { packOutcome, type PackedOutcome } from "./packedOutcome.js";
 import { SessionTable, type SessionOwner, type SessionRecord } from "./sessionTable.js";

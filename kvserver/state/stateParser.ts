@@ -1,10 +1,10 @@
 /** Streaming parser for snapshot records (see `stateSnapshot.ts`). */
+
+import { SnapshotFormatError } from "../../cluster/rawStateMachine.js";
 import { allocateBytes } from "../../lib/freshBytes.js";
 import type { SavedChange } from "../mvcc/versionedStore.js";
-import type { AccessRecord } from "./users/accessDocument.js";
 import type { LeaseRecord } from "./leases.js";
 import type { SessionRecord } from "./sessionTable.js";
-import { SnapshotFormatError } from "../../cluster/rawStateMachine.js";
 import {
   accessBodyBytes,
   accessHeadBytes,
@@ -26,6 +26,7 @@ import {
   type LinkedRecord,
   type SnapshotHeader,
 } from "./snapshotRecords.js";
+import type { AccessRecord } from "./users/accessDocument.js";
 
 /** Receives the records in order. Byte arrays are views that are valid only during the call. */
 export interface StateVisitor {

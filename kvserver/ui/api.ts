@@ -1,4 +1,5 @@
 /** Hooks for the admin API. All paths are relative, so the UI also works behind a proxy with a path prefix. */
+
 import { useEffect, useState } from "preact/hooks";
 import type { Overview } from "../../cluster/admin/apiTypes.js";
 

@@ -1,15 +1,15 @@
 import { render } from "preact";
 import { useEffect } from "preact/hooks";
 import type { Overview } from "../../cluster/admin/apiTypes.js";
+import { type Live, useLive } from "./api.js";
 import { Health } from "./health/health.js";
+import { Icon, iconPaths, severityNames } from "./icon.js";
 import { Jobs } from "./jobs/jobs.js";
 import { Keys } from "./keys/keys.js";
 import { useSearchKey } from "./keys/search.js";
 import { Locks } from "./locks/locks.js";
-import { type Live, useLive } from "./api.js";
-import { Icon, iconPaths, severityNames } from "./icon.js";
-import { useRoute } from "./route.js";
 import { Problem } from "./problem.js";
+import { useRoute } from "./route.js";
 
 const product = "mprpc-raft";
 const views = [

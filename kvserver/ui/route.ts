@@ -1,4 +1,5 @@
 /** Hash-based routing: the URL fragment selects the view, so links can be shared. */
+
 import { useEffect, useState } from "preact/hooks";
 
 export interface Route {

@@ -1,4 +1,5 @@
 /** The interface between watches and their consumers. */
+
 import { Outcome, type WatchEvent, type WatchReply } from "../../proto/keyValue.js";
 import {
   watchMethod,
@@ -6,10 +7,10 @@ import {
   writeEventPart,
   type WatchReplyInit,
 } from "../../proto/keyValueCodecs.js";
+import type { ByteWriter } from "../../rpc/byteWriter.js";
+import type { MprpcController } from "../../rpc/mprpcController.js";
 import type { Codec, MethodDescriptor, StreamSource } from "../../rpc/service.js";
 import { RpcError, RpcStatus } from "../../rpc/status.js";
-import type { MprpcController } from "../../rpc/mprpcController.js";
-import type { ByteWriter } from "../../rpc/byteWriter.js";
 import { CallbackOutput, toAsyncIterable } from "../../rpc/streamSource.js";
 
 /** A front end's encoding of events. An event is encoded once for all watchers that use the same format. */

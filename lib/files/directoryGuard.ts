@@ -7,8 +7,10 @@
  * overwrites, so the guard also remembers a sample of each file. The sample comes from the last write, which an older
  * copy can't contain.
  */
+
 import { basename, join } from "node:path";
 import { findShortage, retryShortages, type Recheck } from "../shortage.js";
+import { clearTimeout, performance, setTimeout } from "../timers.js";
 import { lostDataError, type StorageError } from "./storageError.js";
 import {
   readPart,
@@ -18,7 +20,6 @@ import {
   type StorageFile,
   type StorageFs,
 } from "./storageFs.js";
-import { clearTimeout, performance, setTimeout } from "../timers.js";
 
 /** The interval of the complete check. */
 const checkIntervalMs = 1_000;

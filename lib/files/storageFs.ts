@@ -5,6 +5,7 @@
  * All operations report failures as `StorageError`. If an operation runs out of file descriptors or another resource
  * (see shortage.ts) before it has changed anything, it waits and retries.
  */
+
 import { dirname } from "node:path";
 import type { Recheck } from "../shortage.js";
 

@@ -1,8 +1,8 @@
-import type { RaftLog } from "./raftLog.js";
-import type { AppendEntries, LogEntry } from "./types.js";
 import { SplitBrainError } from "../../lib/splitBrainError.js";
 import type { Members } from "./members.js";
+import type { RaftLog } from "./raftLog.js";
 import { findFork } from "./termHistory.js";
+import type { AppendEntries, LogEntry } from "./types.js";
 
 export interface AppendResult {
   readonly success: boolean;

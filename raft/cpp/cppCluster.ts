@@ -1,17 +1,17 @@
 import type { Logger } from "../../lib/logger.js";
 import type { Address } from "../../rpc/rpcProvider.js";
+import type { NodeHandshake } from "../handshake/nodeHandshake.js";
 import type { Raft } from "../raft.js";
 import type { RaftPeer } from "../raftPeer.js";
 import type { PeerOptions } from "../raftRpcUtil/raftRpcUtil.js";
 import type { RaftService } from "../raftRpcUtil/raftService.js";
-import type { NodeHandshake } from "../handshake/nodeHandshake.js";
 import { CppNodeAddresses } from "./cppNodeAddresses.js";
 import { CppPolicy } from "./cppPolicy.js";
 import { CppRaftService } from "./cppRaftService.js";
 import { CppRpcUtil } from "./cppRpcUtil.js";
 import { MaybeCppPeer } from "./maybeCppPeer.js";
-import { PeerKind } from "./peerKind.js";
 import { cppPeerDefaults, type CppPeerOptions } from "./options.js";
+import { PeerKind } from "./peerKind.js";
 
 /** Per-node state for a cluster that may contain C++ nodes (`commandCodec=boost`). */
 export class CppCluster {

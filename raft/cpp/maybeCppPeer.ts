@@ -1,5 +1,6 @@
 import { guardLogger, type Logger } from "../../lib/logger.js";
 import { clearTimeout, setTimeout } from "../../lib/timers.js";
+import { ThrottledLog } from "../../rpc/throttledLog.js";
 import { createTermQuery } from "../core/index.js";
 import type {
   AppendEntries,
@@ -12,7 +13,6 @@ import type {
   TimeoutNowReply,
 } from "../core/types.js";
 import type { RaftPeer } from "../raftPeer.js";
-import { ThrottledLog } from "../../rpc/throttledLog.js";
 import type { CppPolicy } from "./cppPolicy.js";
 import type { PeerKind } from "./peerKind.js";
 

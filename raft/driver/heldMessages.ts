@@ -1,4 +1,5 @@
 /** Outgoing requests and replies. */
+
 import type { OutgoingReply, OutgoingRequest } from "../core/types.js";
 
 export interface Messages {

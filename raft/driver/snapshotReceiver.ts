@@ -1,9 +1,9 @@
-import type { Logger } from "../../lib/logger.js";
-import type { InstallSnapshot, SnapshotMeta } from "../core/types.js";
 import type { RaftEnvironment } from "../../lib/environment.js";
+import type { Logger } from "../../lib/logger.js";
+import type { RaftCore } from "../core/index.js";
+import type { InstallSnapshot, SnapshotMeta } from "../core/types.js";
 import { snapshotFits } from "../persister/diskReserve.js";
 import type { Persister, SnapshotWriter } from "../persister/persister.js";
-import type { RaftCore } from "../core/index.js";
 
 interface Transfer {
   readonly from: number;

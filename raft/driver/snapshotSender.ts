@@ -1,8 +1,8 @@
 import { noBytes } from "../../lib/bytes.js";
 import { delay, type RaftEnvironment } from "../../lib/environment.js";
+import type { InstallSnapshot, InstallSnapshotReply, SnapshotMeta } from "../core/types.js";
 import type { Persister, SnapshotReader } from "../persister/persister.js";
 import type { RaftPeer } from "../raftPeer.js";
-import type { InstallSnapshot, InstallSnapshotReply, SnapshotMeta } from "../core/types.js";
 
 export interface TransferOptions {
   readonly snapshotChunkBytes: number;

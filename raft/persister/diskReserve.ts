@@ -7,9 +7,10 @@
  *       +------------------------+
  *         free >= reserve + reserve / 4
  */
+
 import { getErrorCode } from "../../lib/errors.js";
-import type { DiskSpace } from "./persister.js";
 import type { StorageFs } from "../../lib/files/storageFs.js";
+import type { DiskSpace } from "./persister.js";
 
 /** Fraction of the reserve that a new snapshot must leave free, because the log keeps growing. */
 const snapshotShare = 1 / 2;

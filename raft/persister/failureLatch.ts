@@ -2,6 +2,7 @@
  * Permanently stops a persister after its first failed write or fsync. The on-disk state is unknown from then on, and
  * the kernel may report the error only once, so a retry could acknowledge data that was lost.
  */
+
 import { StorageError, systemError } from "../../lib/files/storageError.js";
 
 export class FailureLatch {

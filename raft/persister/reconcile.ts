@@ -6,9 +6,10 @@
  *     log dropped     |------|                   the log ends before M, or has a different term at M
  *     error                          |-----|     the entries between M and the log are missing
  */
-import type { SnapshotMeta } from "../core/types.js";
+
 import { corruptionAdvice, StorageError } from "../../lib/files/storageError.js";
 import type { StorageFs } from "../../lib/files/storageFs.js";
+import type { SnapshotMeta } from "../core/types.js";
 import { getQuarantinePath, type StorageLog } from "./log/logRecovery.js";
 import type { ReplayedLog } from "./log/logReplay.js";
 import { parseSnapshotName } from "./snapshot/snapshotFormat.js";

@@ -1,9 +1,10 @@
 /** The `identity` file records the node that owns a data directory and the storage ID used in its other files. */
+
 import { join } from "node:path";
 import { getU32, putU32 } from "../../lib/bytes.js";
+import { checkFileFormat, finishHeader, parseFileFormat } from "../../lib/files/fileFormat.js";
 import { corruptionAdvice, corruptionError, StorageError } from "../../lib/files/storageError.js";
 import { readPart, replaceFile, type StorageFs, withFile } from "../../lib/files/storageFs.js";
-import { checkFileFormat, finishHeader, parseFileFormat } from "../../lib/files/fileFormat.js";
 
 export const storageIdBytes = 16;
 

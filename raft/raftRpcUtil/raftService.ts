@@ -1,15 +1,15 @@
-import { guardLogger, type Logger } from "../../lib/logger.js";
 import { getErrorMessage } from "../../lib/errors.js";
+import { guardLogger, type Logger } from "../../lib/logger.js";
 import type { raftRpcProctoc } from "../../proto/index.js";
+import type { CallOrigin, MprpcController } from "../../rpc/mprpcController.js";
 import type { MethodDescriptor, RpcService, ServiceDescriptor } from "../../rpc/service.js";
 import { RpcStatus } from "../../rpc/status.js";
-import type { CallOrigin, MprpcController } from "../../rpc/mprpcController.js";
 import { rejectCall } from "../../rpc/stub.js";
+import { ThrottledLog } from "../../rpc/throttledLog.js";
 import type { AppendEntries } from "../core/types.js";
+import { NodeIdentity } from "../handshake/nodeHandshake.js";
 import type { Raft } from "../raft.js";
 import { checkAppendEntries, checkInstallSnapshot, checkRequestVote } from "./checkRequests.js";
-import { ThrottledLog } from "../../rpc/throttledLog.js";
-import { NodeIdentity } from "../handshake/nodeHandshake.js";
 import {
   fromSnapshotRequest,
   fromVoteArgs,

@@ -1,10 +1,10 @@
 import { isSet } from "node:util/types";
+import { captureContext } from "../../lib/background.js";
 import { Fifo } from "../../lib/fifo.js";
+import { EncodedMessage } from "../encodedMessage.js";
 import { streamsRequests, type Codec, type MethodDescriptor } from "../service.js";
 import { RpcError, RpcStatus } from "../status.js";
 import { deferErrors, isAsyncIterable, iterate } from "../streamSource.js";
-import { captureContext } from "../../lib/background.js";
-import { EncodedMessage } from "../encodedMessage.js";
 
 /** A request stream supplied by the application: an array, a generator or a readable stream. */
 export type Requests<Req> = Iterable<Req> | AsyncIterable<Req>;

@@ -1,10 +1,10 @@
 import type { Socket } from "node:net";
 import { TLSSocket } from "node:tls";
-import { maxTransferMs, type RpcOptions } from "../options.js";
-import { ByteWriter } from "../byteWriter.js";
-import { tick } from "../../lib/tick.js";
 import { Fifo } from "../../lib/fifo.js";
+import { tick } from "../../lib/tick.js";
 import { clearTimeout, performance, setImmediate, setTimeout } from "../../lib/timers.js";
+import { ByteWriter } from "../byteWriter.js";
+import { maxTransferMs, type RpcOptions } from "../options.js";
 
 /** Output is flushed before the end of the tick once it reaches this size. */
 export const flushBytes = 16 * 1024;

@@ -1,5 +1,5 @@
-import { maxTimerMs } from "../../lib/environment.js";
 import { inBackground } from "../../lib/background.js";
+import { maxTimerMs } from "../../lib/environment.js";
 import { clearTimeout, performance, setTimeout } from "../../lib/timers.js";
 
 /** Minimum interval between scans for expired deadlines. */

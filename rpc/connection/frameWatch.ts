@@ -1,5 +1,5 @@
-import { maxTransferMs } from "../options.js";
 import { clearTimeout, setTimeout } from "../../lib/timers.js";
+import { maxTransferMs } from "../options.js";
 
 /** The reader state that a `FrameWatch` polls. */
 export interface FrameProgress {

@@ -1,5 +1,5 @@
-import { scheduler } from "./threadScheduler.js";
 import { clearTimeout, performance, setTimeout } from "../../lib/timers.js";
+import { scheduler } from "./threadScheduler.js";
 
 /** Estimated cost of sending a ping. Thousands of connections that were opened together also ping together. */
 const pingCostMs = 1 / 16;

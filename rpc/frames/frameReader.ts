@@ -1,7 +1,7 @@
+import { readVarint, varintIncomplete, type VarintResult } from "../../lib/varint.js";
 import { rpcLimits } from "../options.js";
 import { replyMark, type FrameHeader, type FrameLimits } from "./frameHeaders.js";
 import { Gatherer } from "./gatherer.js";
-import { readVarint, varintIncomplete, type VarintResult } from "../../lib/varint.js";
 
 export interface FrameSink<Header extends FrameHeader> {
   /**

@@ -1,4 +1,5 @@
 /** Resolves the names in parsed files by protobuf's scoping rules, and checks the declarations against each other. */
+
 import {
   fieldTypes,
   labels,

@@ -1,4 +1,5 @@
 /** Encodes the options of declarations. Each is rewritten in protobuf's text format, which protobufjs parses. */
+
 import protobuf from "protobufjs";
 import descriptor from "protobufjs/ext/descriptor.js";
 import textformat from "protobufjs/ext/textformat.js";

@@ -2,6 +2,7 @@
  * Parses a .proto file into its descriptor. protobufjs's parser is not used, because it drops or alters valid input
  * without an error: reserved names in editions, 64-bit and bytes defaults, `\u` escapes and most options.
  */
+
 import protobuf from "protobufjs";
 import {
   fieldTypes,

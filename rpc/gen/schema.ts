@@ -1,4 +1,5 @@
 /** Compiles .proto files to the descriptors that protoc would produce. */
+
 import { existsSync, readFileSync, realpathSync } from "node:fs";
 import { dirname, join, sep } from "node:path";
 import protobuf from "protobufjs";

@@ -1,4 +1,5 @@
 /** The google/... files that can be imported without an import path. */
+
 import { existsSync, readFileSync } from "node:fs";
 import { createRequire } from "node:module";
 import { dirname, join } from "node:path";

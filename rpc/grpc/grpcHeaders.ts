@@ -1,5 +1,7 @@
 /** gRPC's use of HTTP/2 headers and trailers. */
+
 import { ByteWriter } from "../byteWriter.js";
+import type { HeaderList } from "../http/transport.js";
 import {
   checkEntryCount,
   isBinary,
@@ -7,12 +9,11 @@ import {
   toBase64,
   type MetadataFields,
 } from "../metadata.js";
-import { noDetails, RpcError, RpcStatus, type CallStatus, type ErrorDetail } from "../status.js";
 import type { MetadataDecoder } from "../mprpcController.js";
 import { rpcLimits } from "../options.js";
 import { bytesPerField } from "../server/decodeRequest.js";
 import { deadlineExceeded } from "../server/serverErrors.js";
-import type { HeaderList } from "../http/transport.js";
+import { noDetails, RpcError, RpcStatus, type CallStatus, type ErrorDetail } from "../status.js";
 
 export const replyHeaders: HeaderList = [":status", "200", "content-type", "application/grpc"];
 

@@ -1,11 +1,11 @@
 import { explainMissingSchema } from "../service.js";
-import { RpcStatus } from "../status.js";
 import type {
   ServerReflectionRequest,
   ServerReflectionResponse,
 } from "../services/gen/messages.js";
 import { ServerReflection } from "../services/gen/services.js";
 import type { Reflected } from "../services/reflection.js";
+import { RpcStatus } from "../status.js";
 import type { SchemaIndex } from "./schemaIndex.js";
 
 type Response = ServerReflectionResponse.$Properties;

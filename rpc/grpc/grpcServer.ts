@@ -1,11 +1,11 @@
 import { checkOptionNames, rejectExtraArguments, type OptionNames } from "../../lib/optionNames.js";
+import { HttpConnection, type HttpConnectionOwner } from "../http/httpConnection.js";
 import { HttpSettings, type HttpOptions } from "../http/httpGateway.js";
 import { rpcLimits } from "../options.js";
 import type { RpcProvider } from "../rpcProvider.js";
 import { Listener } from "../server/listener.js";
 import type { Address } from "../tcpPort.js";
 import { checkTlsOptions, serverTlsOptionNames, type ServerTlsOptions } from "../tls/tlsOptions.js";
-import { HttpConnection, type HttpConnectionOwner } from "../http/httpConnection.js";
 
 /** Options of the `GrpcServer` constructor. All other options come from its provider. */
 export interface GrpcServerOptions {

@@ -2,12 +2,13 @@
  * gzip for messages, without stalling the event loop. Small messages are handled synchronously, within the scheduler's
  * budget. Large ones go to the thread pool one at a time, because a server's WAL or the host application needs the same pool.
  */
+
 import { constants, createGunzip, gunzipSync, gzip as gzipAsync, gzipSync } from "node:zlib";
 import { KiB } from "../../lib/bytes.js";
 import { getErrorMessage } from "../../lib/errors.js";
 import type { Job } from "../../lib/scheduler.js";
-import { RpcError, RpcStatus } from "../status.js";
 import { scheduler } from "../connection/threadScheduler.js";
+import { RpcError, RpcStatus } from "../status.js";
 
 /** Smaller messages are not worth compressing. */
 export const minGzipBytes = 1 * KiB;

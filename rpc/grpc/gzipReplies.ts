@@ -1,8 +1,8 @@
 import { MiB } from "../../lib/bytes.js";
 import { ByteWriter } from "../byteWriter.js";
+import type { HeaderList, Http2Error, HttpStream } from "../http/transport.js";
 import { gzip, minGzipBytes } from "./gzip.js";
 import { addPrefix, prefixBytes } from "./messageFrames.js";
-import type { HeaderList, Http2Error, HttpStream } from "../http/transport.js";
 
 const encodingHeaders: HeaderList = ["grpc-encoding", "gzip", "grpc-accept-encoding", "gzip"];
 

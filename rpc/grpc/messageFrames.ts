@@ -1,7 +1,8 @@
 /** gRPC message framing: a compressed flag (1 byte), the length (4 bytes), then the message. */
+
 import { ByteWriter } from "../byteWriter.js";
-import { Gatherer } from "../frames/gatherer.js";
 import { tooLarge } from "../frames/framing.js";
+import { Gatherer } from "../frames/gatherer.js";
 import type { Codec } from "../service.js";
 import { RpcError, RpcStatus } from "../status.js";
 

@@ -1,5 +1,4 @@
 import descriptor from "protobufjs/ext/descriptor.js";
-import type { ServiceDescriptor } from "../service.js";
 import {
   forEachMessage,
   joinNames,
@@ -8,6 +7,7 @@ import {
   type MessageDescriptor,
 } from "../protobuf/descriptors.js";
 import { decodeFiles } from "../protobuf/parseSchema.js";
+import type { ServiceDescriptor } from "../service.js";
 
 /**
  * The .proto files of a provider's services. Clients cache files by name, but separately generated modules can have

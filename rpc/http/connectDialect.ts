@@ -1,12 +1,12 @@
 /** The Connect protocol, version 1: https://connectrpc.com/docs/protocol. */
-import { toBase64 } from "../metadata.js";
-import { explainMissingSchema } from "../service.js";
-import { RpcError, RpcStatus, statusName } from "../status.js";
+
 import { Gatherer } from "../frames/gatherer.js";
 import { type RequestHead } from "../grpc/grpcHeaders.js";
 import { type MessageFramesOwner } from "../grpc/messageFrames.js";
-import type { HeaderList } from "./transport.js";
+import { toBase64 } from "../metadata.js";
 import type { RegisteredMethod } from "../server/methodTable.js";
+import { explainMissingSchema } from "../service.js";
+import { RpcError, RpcStatus, statusName } from "../status.js";
 import {
   addPrefix,
   toPairs,
@@ -17,6 +17,7 @@ import {
 } from "./dialect.js";
 import { HttpError, httpStatuses } from "./httpError.js";
 import { findMessageTypes } from "./protoJson.js";
+import type { HeaderList } from "./transport.js";
 
 export class ConnectDialect implements Dialect {
   readonly json: JsonFormat | null = null;

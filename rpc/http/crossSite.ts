@@ -1,6 +1,6 @@
 import { isIP } from "node:net";
-import type { HeaderList } from "./transport.js";
 import { abbreviate, HttpError } from "./httpError.js";
+import type { HeaderList } from "./transport.js";
 
 export interface SiteHeaders {
   readonly host?: string | undefined;

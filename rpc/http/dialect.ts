@@ -1,8 +1,8 @@
 import type { RequestHead } from "../grpc/grpcHeaders.js";
 import type { MessageFramesOwner } from "../grpc/messageFrames.js";
 import type { RpcError, CallStatus } from "../status.js";
-import type { HeaderList } from "./transport.js";
 import type { MessageTypes } from "./protoJson.js";
+import type { HeaderList } from "./transport.js";
 
 /** How one HTTP request and its response represent a call. See `ConnectDialect` and `GatewayDialect`. */
 export interface Dialect {

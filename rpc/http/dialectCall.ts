@@ -3,19 +3,19 @@ import { MiB } from "../../lib/bytes.js";
 import { Fifo } from "../../lib/fifo.js";
 import type { Job } from "../../lib/scheduler.js";
 import { clearTimeout, queueMicrotask, setTimeout } from "../../lib/timers.js";
-import type { RegisteredMethod } from "../server/methodTable.js";
-import { type RpcError, RpcStatus, type CallStatus } from "../status.js";
-import { scheduler } from "../connection/threadScheduler.js";
-import { HttpCall, type HttpRequest, type HttpCallOwner } from "./httpCall.js";
-import { prefixBytes } from "../grpc/messageFrames.js";
-import { Http2Error, type HeaderList, type HttpTransportOwner } from "./transport.js";
-import { maxTransferMs } from "../options.js";
 import { ByteWriter } from "../byteWriter.js";
-import { unsendable, undecodable } from "../server/serverErrors.js";
-import type { CallEnd, Dialect } from "./dialect.js";
+import { scheduler } from "../connection/threadScheduler.js";
+import { prefixBytes } from "../grpc/messageFrames.js";
+import { maxTransferMs } from "../options.js";
 import { bytesPerStep } from "../protobuf/json.js";
 import { Parts } from "../protobuf/parts.js";
 import { toJsonInSteps } from "../protobuf/wireToJson.js";
+import type { RegisteredMethod } from "../server/methodTable.js";
+import { unsendable, undecodable } from "../server/serverErrors.js";
+import { type RpcError, RpcStatus, type CallStatus } from "../status.js";
+import type { CallEnd, Dialect } from "./dialect.js";
+import { HttpCall, type HttpRequest, type HttpCallOwner } from "./httpCall.js";
+import { Http2Error, type HeaderList, type HttpTransportOwner } from "./transport.js";
 
 /** A reply is written at once up to this size, because some clients parse each HTTP chunk as one object. */
 const maxWriteBytes = 4 * MiB;

@@ -1,7 +1,7 @@
+import { clearTimeout, setTimeout } from "../../lib/timers.js";
+import type { ByteWriter } from "../byteWriter.js";
 import { ignored } from "./httpCall.js";
 import type { HeaderList, Http2Error, HttpStream, HttpStreamOwner } from "./transport.js";
-import type { ByteWriter } from "../byteWriter.js";
-import { clearTimeout, setTimeout } from "../../lib/timers.js";
 
 /**
  * Delays the end of an early response until the rest of the request has been discarded. HTTP/2 would otherwise reset

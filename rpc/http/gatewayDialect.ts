@@ -2,7 +2,6 @@ import { type RequestHead, readHead } from "../grpc/grpcHeaders.js";
 import type { MessageFramesOwner } from "../grpc/messageFrames.js";
 import { streamsReplies, streamsRequests, type MethodDescriptor } from "../service.js";
 import { RpcStatus } from "../status.js";
-import type { HeaderList } from "./transport.js";
 import {
   addPrefix,
   jsonHeaders,
@@ -14,6 +13,7 @@ import {
 import { httpStatuses } from "./httpError.js";
 import { JsonSplitter } from "./jsonSplitter.js";
 import type { MessageTypes } from "./protoJson.js";
+import type { HeaderList } from "./transport.js";
 
 /** Marks the HTTP headers that carry metadata. */
 const metadataPrefix = "grpc-metadata-";

@@ -1,11 +1,18 @@
 /** HTTP/1.1, which has one stream at a time. */
+
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from "node:http";
 import type { Socket } from "node:net";
 import { TLSSocket } from "node:tls";
 import { Fifo } from "../../lib/fifo.js";
 import { clearTimeout, setTimeout } from "../../lib/timers.js";
+import type { ByteWriter } from "../byteWriter.js";
 import { FrameWatch } from "../connection/frameWatch.js";
 import { scheduler } from "../connection/threadScheduler.js";
+import { Http2Connection } from "../http2/http2Connection.js";
+import { rpcLimits } from "../options.js";
+import { FirstBytes } from "../tls/firstBytes.js";
+import { toPairs } from "./dialect.js";
+import { PacedSocket } from "./pacedSocket.js";
 import type {
   HeaderList,
   HttpTransport,
@@ -14,12 +21,6 @@ import type {
   HttpStream,
   HttpStreamOwner,
 } from "./transport.js";
-import { Http2Connection } from "../http2/http2Connection.js";
-import { rpcLimits } from "../options.js";
-import type { ByteWriter } from "../byteWriter.js";
-import { FirstBytes } from "../tls/firstBytes.js";
-import { toPairs } from "./dialect.js";
-import { PacedSocket } from "./pacedSocket.js";
 
 /** Node buffers pipelined requests before they can be admitted. A client with more than this many is disconnected. */
 const maxPipelinedRequests = 4;

@@ -1,14 +1,12 @@
+import { asError } from "../../lib/errors.js";
 import { checkOptionNames } from "../../lib/optionNames.js";
+import { queueMicrotask } from "../../lib/timers.js";
 import { type RequestHead, checkHead } from "../grpc/grpcHeaders.js";
+import type { ProviderContext } from "../server/callRunner.js";
 import type { RegisteredMethod } from "../server/methodTable.js";
 import { unsendable } from "../server/serverErrors.js";
 import { explainMissingSchema } from "../service.js";
 import { RpcError, RpcStatus } from "../status.js";
-import { DialectCall } from "./dialectCall.js";
-import { ignored, type HttpCall, type HttpCallOwner, type HttpRequest } from "./httpCall.js";
-import { HttpBody, type HttpPage, PageCall, type PlainResponse, sendResponse } from "./pageCall.js";
-import type { HeaderList, HttpStream, HttpStreamOwner, HttpTransportOwner } from "./transport.js";
-import type { ProviderContext } from "../server/callRunner.js";
 import { ConnectDialect } from "./connectDialect.js";
 import {
   addCorsHeaders,
@@ -18,12 +16,14 @@ import {
   rejectUnknownHost,
 } from "./crossSite.js";
 import { type Dialect } from "./dialect.js";
+import { DialectCall } from "./dialectCall.js";
 import { DrainingStream } from "./drainingStream.js";
 import { formatError, GatewayDialect } from "./gatewayDialect.js";
+import { ignored, type HttpCall, type HttpCallOwner, type HttpRequest } from "./httpCall.js";
 import { abbreviate, HttpError, httpStatuses } from "./httpError.js";
+import { HttpBody, type HttpPage, PageCall, type PlainResponse, sendResponse } from "./pageCall.js";
 import { findMessageTypes } from "./protoJson.js";
-import { asError } from "../../lib/errors.js";
-import { queueMicrotask } from "../../lib/timers.js";
+import type { HeaderList, HttpStream, HttpStreamOwner, HttpTransportOwner } from "./transport.js";
 
 /** The connection, which executes the calls. */
 interface CallHost extends HttpCallOwner, Pick<HttpTransportOwner, "onDrain"> {

@@ -1,11 +1,11 @@
 import { isUtf8 } from "node:buffer";
 import { KiB, emptyBuffer } from "../../lib/bytes.js";
 import { runToEnd, type Job } from "../../lib/scheduler.js";
-import type { MessageFramesOwner } from "../grpc/messageFrames.js";
-import type { RpcError } from "../status.js";
 import { Gatherer } from "../frames/gatherer.js";
+import type { MessageFramesOwner } from "../grpc/messageFrames.js";
 import { markLongInteger } from "../protobuf/json.js";
 import { tooManyFields, undecodable } from "../server/serverErrors.js";
+import type { RpcError } from "../status.js";
 import type { BodySplitter } from "./dialect.js";
 
 /** Messages nest up to 100 deep, and a repeated field takes two levels of JSON. */

@@ -1,9 +1,10 @@
 /** Applies protobuf's JSON mapping to the methods of a service. */
+
 import protobuf from "protobufjs";
 import { runToEnd, type Job } from "../../lib/scheduler.js";
-import type { ServiceDescriptor } from "../service.js";
 import { bytesPerStep, createJsonRoot } from "../protobuf/json.js";
 import { fromJsonInSteps } from "../protobuf/jsonToWire.js";
+import type { ServiceDescriptor } from "../service.js";
 
 export interface MessageTypes {
   readonly request: protobuf.Type;

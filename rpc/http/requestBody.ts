@@ -6,6 +6,7 @@
  * While a call waits for capacity or for its handler, its window is not replenished. This pauses the client on that
  * stream, and does not affect the other streams of the connection.
  */
+
 import { Fifo } from "../../lib/fifo.js";
 import { scheduler } from "../connection/threadScheduler.js";
 import { streamMessageOverhead, tooLarge } from "../frames/framing.js";

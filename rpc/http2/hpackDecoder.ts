@@ -1,7 +1,7 @@
 import { emptyBuffer } from "../../lib/bytes.js";
 import { Http2Error, type HeaderList } from "../http/transport.js";
-import { FieldRule, createField, pseudoFields, staticFields, type Field } from "./headerFields.js";
 import { Http2Violation } from "./frames.js";
+import { FieldRule, createField, pseudoFields, staticFields, type Field } from "./headerFields.js";
 import { decodeHuffman } from "./huffman.js";
 
 /** Maximum dynamic table size per connection; a client may choose a smaller one. */

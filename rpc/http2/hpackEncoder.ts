@@ -1,5 +1,5 @@
-import type { HeaderList } from "../http/transport.js";
 import { ByteWriter } from "../byteWriter.js";
+import type { HeaderList } from "../http/transport.js";
 import { staticFields } from "./headerFields.js";
 
 const indexes = new Map<string, number>();

@@ -1,5 +1,5 @@
-import { clearTimeout, setTimeout } from "../../lib/timers.js";
 import type { Socket } from "node:net";
+import { clearTimeout, setTimeout } from "../../lib/timers.js";
 import { Connection, type ConnectionOwner } from "../connection/connection.js";
 import { FrameWatch, type FrameProgress } from "../connection/frameWatch.js";
 import { Keepalive, type KeepaliveOwner } from "../connection/keepalive.js";

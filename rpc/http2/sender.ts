@@ -1,11 +1,11 @@
 import { MiB } from "../../lib/bytes.js";
-import { tick } from "../../lib/tick.js";
-import { maxWriteBytesPerTick, type Connection } from "../connection/connection.js";
 import { LinkedList, type Link } from "../../lib/linkedList.js";
+import { tick } from "../../lib/tick.js";
 import { clearTimeout, queueMicrotask, setImmediate, setTimeout } from "../../lib/timers.js";
+import type { ByteWriter } from "../byteWriter.js";
+import { maxWriteBytesPerTick, type Connection } from "../connection/connection.js";
 import type { HeaderList, HttpLimits } from "../http/transport.js";
 import { rpcLimits } from "../options.js";
-import type { ByteWriter } from "../byteWriter.js";
 import {
   maxFrameBytes,
   Flag,

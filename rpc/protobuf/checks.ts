@@ -1,4 +1,5 @@
 /** Checks that keep an encoder from sending anything but the value that it was given. `ByteWriter` checks the scalars. */
+
 import { isTypedArray } from "node:util/types";
 import { formatValue } from "../../lib/errors.js";
 

@@ -1,11 +1,17 @@
 /** The static methods that convert between well-known types and JavaScript values. rpc/gen/wellKnown.ts declares them. */
+
 import { isDate } from "node:util/types";
 import { checkMap, describeInput, isPlainObject } from "./checks.js";
 import { checkDepth, checkInput, type Fields, type MessageClass } from "./message.js";
 
 /** What a google.protobuf.Value can hold. */
 export type JsonValue =
-  null | boolean | number | string | JsonValue[] | { [key: string]: JsonValue };
+  | null
+  | boolean
+  | number
+  | string
+  | JsonValue[]
+  | { [key: string]: JsonValue };
 
 const nanosPerMs = 1e6;
 const nanosPerSecond = 1e9;

@@ -1,10 +1,10 @@
-import { decodePart, type Codec } from "../service.js";
+import { Fifo } from "../../lib/fifo.js";
 import { copyOut } from "../frames/gatherer.js";
 import { fieldBudget } from "../messageReader.js";
-import { tooManyFields, undecodable } from "./serverErrors.js";
-import { Fifo } from "../../lib/fifo.js";
+import { decodePart, type Codec } from "../service.js";
 import { RpcError } from "../status.js";
 import { MessageQueue } from "../streams/messageQueue.js";
+import { tooManyFields, undecodable } from "./serverErrors.js";
 
 /** Estimated memory of a decoded field or metadata entry, without its content. */
 export const bytesPerField = 64;

@@ -1,7 +1,9 @@
 import type { Socket } from "node:net";
 import { TLSSocket } from "node:tls";
-import type { CallOrigin } from "../mprpcController.js";
+import { formatAddress, parseHost } from "../../lib/address.js";
+import { clearTimeout, setTimeout } from "../../lib/timers.js";
 import { unavailable } from "../connection/systemError.js";
+import type { CallOrigin } from "../mprpcController.js";
 import type { RpcOptions } from "../options.js";
 import { TcpPort, type Address } from "../tcpPort.js";
 import { RevokedKeys } from "../tls/revokedKeys.js";
@@ -9,8 +11,6 @@ import { TlsAcceptor } from "../tls/tlsAcceptor.js";
 import type { ServerTlsOptions } from "../tls/tlsOptions.js";
 import type { SharedLimits } from "./admission.js";
 import type { ServerErrorContext } from "./serverErrors.js";
-import { formatAddress, parseHost } from "../../lib/address.js";
-import { clearTimeout, setTimeout } from "../../lib/timers.js";
 
 /** Connections above `maxConnections` that may still authenticate as peers. The oldest is evicted first. */
 export const maxSurplusConnections = 64;

@@ -2,11 +2,12 @@
  * Limits a reply's metadata and status, identically on every transport. Sizes are those of HTTP/2 header lists, the
  * largest encoding, so whatever passes also fits in an mprpc header.
  */
+
 import { isUint8Array } from "node:util/types";
 import { checkEntryCount, noFields, type MetadataFields } from "../metadata.js";
-import { noDetails, RpcError, RpcStatus, type CallStatus, type ErrorDetail } from "../status.js";
 import { MprpcController } from "../mprpcController.js";
 import { rpcLimits } from "../options.js";
+import { noDetails, RpcError, RpcStatus, type CallStatus, type ErrorDetail } from "../status.js";
 
 /** What each header costs in addition to its name and value (RFC 9113, section 6.5.2). */
 const bytesPerHeader = 32;

@@ -1,12 +1,12 @@
 import { noFields, type MetadataFields } from "../metadata.js";
+import type { MprpcController } from "../mprpcController.js";
 import type { RpcError } from "../status.js";
-import { checkMetadata, fitEnding, type CallEnding } from "./replyLimits.js";
-import { unsendable } from "./serverErrors.js";
+import type { StreamSender } from "../streams/streamSender.js";
 import type { IncomingRequests } from "./decodeRequest.js";
 import type { DeferredReply } from "./deferredReply.js";
 import type { RegisteredMethod } from "./methodTable.js";
-import type { MprpcController } from "../mprpcController.js";
-import type { StreamSender } from "../streams/streamSender.js";
+import { checkMetadata, fitEnding, type CallEnding } from "./replyLimits.js";
+import { unsendable } from "./serverErrors.js";
 
 export interface ServerCallOwner {
   /** The handler has called `done` with `response`. */

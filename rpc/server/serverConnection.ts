@@ -1,10 +1,12 @@
-import { bytesPerRequest } from "../../lib/scheduler.js";
 import type { Socket } from "node:net";
-import type { Principal } from "../peerIdentity.js";
+import { bytesPerRequest } from "../../lib/scheduler.js";
+import { tick } from "../../lib/tick.js";
+import { clearTimeout, performance, setImmediate, setTimeout } from "../../lib/timers.js";
 import { Connection, type ConnectionOwner } from "../connection/connection.js";
 import { FrameWatch } from "../connection/frameWatch.js";
 import { IdleTimer, type IdleTimerOwner } from "../connection/idleTimer.js";
 import { Keepalive, type KeepaliveOwner } from "../connection/keepalive.js";
+import { isSystemError } from "../connection/systemError.js";
 import { scheduler } from "../connection/threadScheduler.js";
 import { FrameReader, type FrameSink } from "../frames/frameReader.js";
 import {
@@ -22,16 +24,14 @@ import {
   writeReplyControl,
 } from "../frames/framing.js";
 import { rpcLimits } from "../options.js";
+import type { Principal } from "../peerIdentity.js";
+import { RpcError, RpcStatus } from "../status.js";
+import { isTlsHello } from "../tls/tlsError.js";
 import { Account } from "./admission.js";
 import type { ProviderContext } from "./callRunner.js";
 import type { ClientLoad } from "./listener.js";
 import { ServerDispatch, type ServerDispatchOwner } from "./serverDispatch.js";
 import { shuttingDown } from "./serverErrors.js";
-import { RpcError, RpcStatus } from "../status.js";
-import { isSystemError } from "../connection/systemError.js";
-import { isTlsHello } from "../tls/tlsError.js";
-import { tick } from "../../lib/tick.js";
-import { clearTimeout, performance, setImmediate, setTimeout } from "../../lib/timers.js";
 
 /** Requests that one connection may dispatch before it yields to the event loop. */
 export const maxRequestsPerTick = 1024;

@@ -1,4 +1,5 @@
 /** Errors raised by the provider itself rather than by a handler. */
+
 import { isError, getErrorMessage } from "../../lib/errors.js";
 import type { MprpcController } from "../mprpcController.js";
 import { RpcError, RpcStatus } from "../status.js";

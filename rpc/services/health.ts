@@ -1,6 +1,6 @@
+import { RpcError, RpcStatus, type MprpcController } from "../index.js";
 import { HealthCheckResponse, type HealthCheckRequest } from "./gen/messages.js";
 import { Health } from "./gen/services.js";
-import { RpcError, RpcStatus, type MprpcController } from "../index.js";
 
 /** The health of a service: UNKNOWN, SERVING, NOT_SERVING or, from `Watch` only, SERVICE_UNKNOWN. */
 export const ServingStatus = HealthCheckResponse.ServingStatus;
@@ -38,7 +38,8 @@ export class HealthService extends Health {
   override Check({
     service,
   }: HealthCheckRequest):
-    HealthCheckResponse.$Properties | Promise<HealthCheckResponse.$Properties> {
+    | HealthCheckResponse.$Properties
+    | Promise<HealthCheckResponse.$Properties> {
     const status = this.#statuses.get(service);
     if (status === undefined) {
       throw new RpcError(RpcStatus.NOT_FOUND, `unknown service ${service}`);

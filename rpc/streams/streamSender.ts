@@ -1,7 +1,7 @@
+import { bindContext } from "../../lib/background.js";
 import { maxStreamCredit, streamMessageOverhead } from "../frames/framing.js";
 import type { StreamOutput, StreamSource } from "../service.js";
 import type { DrainWaiter } from "./outputBackpressure.js";
-import { bindContext } from "../../lib/background.js";
 
 export interface StreamSenderOwner<Call> {
   /** Returns true if output can be added now; otherwise the owner calls `onDrain` later. */

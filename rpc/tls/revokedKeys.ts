@@ -1,8 +1,8 @@
 import { createHash, type X509Certificate } from "node:crypto";
 import type { TLSSocket } from "node:tls";
+import { clearInterval, setInterval } from "../../lib/timers.js";
 import { distrust, peerIdentity } from "../peerIdentity.js";
 import { getCertificateNodeIds } from "./tlsDirectory.js";
-import { clearInterval, setInterval } from "../../lib/timers.js";
 
 const recheckMs = 1_000;
 

@@ -1,12 +1,12 @@
+import { readFileSync, statSync } from "node:fs";
 import { join } from "node:path";
 import { stripComment } from "../../lib/comments.js";
-import type { PeerIdentity } from "../peerIdentity.js";
-import { parseCertificates, TlsFiles, type TlsSource } from "./tlsFiles.js";
-import type { ClientTlsOptions } from "./tlsOptions.js";
-import { readFileSync, statSync } from "node:fs";
 import { codedError, getErrorCode, getErrorMessage } from "../../lib/errors.js";
 import { findShortage } from "../../lib/shortage.js";
 import { dateNow } from "../../lib/timers.js";
+import type { PeerIdentity } from "../peerIdentity.js";
+import { parseCertificates, TlsFiles, type TlsSource } from "./tlsFiles.js";
+import type { ClientTlsOptions } from "./tlsOptions.js";
 
 /** DNS name present in every node's certificate, so a client can verify that its peer is a cluster node. */
 export const anyNodeName = "node.mprpc.internal";

@@ -1,5 +1,5 @@
-import { existsSync, readFileSync, statSync } from "node:fs";
 import { createPrivateKey, X509Certificate } from "node:crypto";
+import { existsSync, readFileSync, statSync } from "node:fs";
 import { checkOptionNames, type OptionNames } from "../../lib/optionNames.js";
 import { tlsErrorText } from "./tlsError.js";
 

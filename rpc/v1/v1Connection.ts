@@ -1,10 +1,10 @@
+import { clearTimeout, performance, setTimeout } from "../../lib/timers.js";
+import { ByteWriter } from "../byteWriter.js";
 import type { Connection } from "../connection/connection.js";
 import { tooLarge } from "../frames/framing.js";
-import type { Codec } from "../service.js";
 import type { CallOrigin, MprpcController } from "../mprpcController.js";
 import type { RpcOptions } from "../options.js";
-import { ByteWriter } from "../byteWriter.js";
-import { clearTimeout, performance, setTimeout } from "../../lib/timers.js";
+import type { Codec } from "../service.js";
 
 /**
  * Gap between replies to a v1 client whose threads share a connection. The client must read each

@@ -1,12 +1,12 @@
-import { RpcError, RpcStatus } from "../status.js";
-import { Gatherer } from "../frames/gatherer.js";
-import { maxGroupDepth, skipField } from "../protobuf/fieldScan.js";
 import {
   readVarint,
   varintIncomplete,
   varintInvalid,
   type VarintResult,
 } from "../../lib/varint.js";
+import { Gatherer } from "../frames/gatherer.js";
+import { maxGroupDepth, skipField } from "../protobuf/fieldScan.js";
+import { RpcError, RpcStatus } from "../status.js";
 
 export function noStreams(): RpcError {
   const text = "the server uses protocol v1, which does not support streams";

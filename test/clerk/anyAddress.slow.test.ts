@@ -1,10 +1,11 @@
 /** A Clerk behind tunnels, load balancers and firewalls. */
+
 import { randomBytes } from "node:crypto";
-import { bytes } from "../support/bytes.js";
 import { setTimeout as sleep } from "node:timers/promises";
 import { expect, it, onTestFinished } from "vitest";
 import { Clerk, reservedPrefix, type ClerkSettings } from "../../clerk/index.js";
 import { addUser, startSecured } from "../support/access.js";
+import { bytes } from "../support/bytes.js";
 import { InProcessCluster, steadyLeader } from "../support/inProcessCluster.js";
 import { Tunnel } from "../support/tunnel.js";
 

@@ -1,6 +1,6 @@
 /** The order of writes, and batches of writes and gets, on real nodes. */
+
 import { AsyncLocalStorage } from "node:async_hooks";
-import { bytes } from "../support/bytes.js";
 import { randomBytes } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
 import { expect, test } from "vitest";
@@ -11,6 +11,7 @@ import { writeBatchMethod } from "../../proto/keyValueCodecs.js";
 import { RpcStatus } from "../../rpc/status.js";
 import { start, startProcess } from "../embed/instances.js";
 import { addUser, startSecured } from "../support/access.js";
+import { bytes } from "../support/bytes.js";
 import { eventually } from "../support/eventually.js";
 import { closeAfterTest, startNodes } from "../support/fixtures.js";
 import { text } from "../support/inProcessCluster.js";

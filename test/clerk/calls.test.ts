@@ -1,11 +1,11 @@
-import { RpcStatus } from "../../rpc/status.js";
 import { describe, expect, it, vi } from "vitest";
 import { Clerk } from "../../clerk/clerk.js";
-import { writes } from "../../proto/operations.js";
-import { replyAsLeader } from "../support/fakeNode.js";
-import { getFailure, harness, knownHarness, openedHarness } from "./harness.js";
 import { bytes as binary } from "../../clerk/codecs.js";
+import { writes } from "../../proto/operations.js";
+import { RpcStatus } from "../../rpc/status.js";
+import { replyAsLeader } from "../support/fakeNode.js";
 import { settled } from "../support/virtualClock.js";
+import { getFailure, harness, knownHarness, openedHarness } from "./harness.js";
 
 describe("values", () => {
   it("that are empty differ from missing keys", async () => {

@@ -1,11 +1,11 @@
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from "vitest";
-import type { Attempt, ServerNode } from "../../clerk/serverNode.js";
 import { type Clerk, type Namespace } from "../../clerk/index.js";
 import { RaftServerRpcUtil } from "../../clerk/raftServerRpcUtil.js";
-import { Outcome } from "../../proto/keyValue.js";
-import { RpcStatus } from "../../rpc/status.js";
-import { MprpcChannel } from "../../rpc/index.js";
+import type { Attempt, ServerNode } from "../../clerk/serverNode.js";
 import { startTestCluster, type TestCluster } from "../../embed/testing/index.js";
+import { Outcome } from "../../proto/keyValue.js";
+import { MprpcChannel } from "../../rpc/index.js";
+import { RpcStatus } from "../../rpc/status.js";
 import { eventually } from "../support/eventually.js";
 import { getFailure } from "./harness.js";
 

@@ -1,4 +1,5 @@
 /** The rules that hold for every public method of a Clerk, against real nodes. */
+
 import { AsyncLocalStorage, createHook } from "node:async_hooks";
 import { afterAll, assert, beforeAll, describe, expect, it, onTestFinished } from "vitest";
 import { ClusterMembers } from "../../clerk/clusterMembers.js";

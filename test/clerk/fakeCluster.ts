@@ -1,5 +1,6 @@
 import { Clerk, type ClerkSettings } from "../../clerk/index.js";
 import type { Attempt, AttemptDone, AttemptFailure } from "../../clerk/serverNode.js";
+import { notLeader } from "../../clerk/serverNode.js";
 import { mprpc } from "../../proto/index.js";
 import { watchRequestCodec } from "../../proto/keyValueCodecs.js";
 import { toStatus, type ServerStatus } from "../../proto/nodeStatus.js";
@@ -10,7 +11,6 @@ import { StoreModel } from "../support/storeModel.js";
 import { VirtualEnvironment } from "../support/virtualClock.js";
 import { WatchModel } from "../support/watchModel.js";
 import { whileTimePasses, type Harness } from "./harness.js";
-import { notLeader } from "../../clerk/serverNode.js";
 
 type MemberList = mprpc.cluster.v1.MemberList.$Properties;
 

@@ -1,7 +1,7 @@
 import { describe, expect, it } from "vitest";
 import { RpcStatus } from "../../rpc/status.js";
-import { getFailure, harness, knownHarness } from "./harness.js";
 import { settled } from "../support/virtualClock.js";
+import { getFailure, harness, knownHarness } from "./harness.js";
 
 describe("finding the leader", () => {
   it("follows a hint immediately", async () => {

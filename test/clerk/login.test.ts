@@ -1,15 +1,15 @@
 import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
+import { Clerk, type ClerkSettings } from "../../clerk/index.js";
 import { CertificateAuthority } from "../../cli/cert/certificateAuthority.js";
 import { writeIdentity } from "../../cli/cert/identityDirectory.js";
-import { Clerk, type ClerkSettings } from "../../clerk/index.js";
 import { tlsDirectory } from "../../rpc/tls/tlsDirectory.js";
+import { closeAfterTest } from "../support/fixtures.js";
+import { serveModel, type ModelServer } from "../support/kvServices.js";
 import { StoreModel } from "../support/storeModel.js";
+import { shareTempDir } from "../support/tempDir.js";
 import { getFailure } from "./harness.js";
 import { OneUser } from "./oneUser.js";
-import { closeAfterTest } from "../support/fixtures.js";
-import { shareTempDir } from "../support/tempDir.js";
-import { serveModel, type ModelServer } from "../support/kvServices.js";
 
 describe("a Clerk with TLS and access control", () => {
   const directory = shareTempDir();

@@ -1,4 +1,5 @@
 /** What new users get wrong, or expect from other stores. */
+
 import { AsyncLocalStorage } from "node:async_hooks";
 import * as valibot from "valibot";
 import { afterAll, beforeAll, describe, expect, expectTypeOf, it } from "vitest";

@@ -1,8 +1,8 @@
 import { describe, expect, it } from "vitest";
+import { startTestCluster } from "../../embed/testing/index.js";
 import { noBytes } from "../../lib/bytes.js";
 import { Outcome } from "../../proto/keyValue.js";
 import { RpcStatus } from "../../rpc/status.js";
-import { startTestCluster } from "../../embed/testing/index.js";
 import { replyAsLeader, type FakeNode } from "../support/fakeNode.js";
 import { knownHarness, whileTimePasses, type Harness } from "./harness.js";
 

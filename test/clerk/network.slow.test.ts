@@ -1,10 +1,10 @@
 import { beforeEach, describe, expect, it } from "vitest";
 import { Clerk } from "../../clerk/clerk.js";
 import { formatStatus, jsonLines } from "../../cli/status.js";
+import { closeAfterTest } from "../support/fixtures.js";
+import { serveModel, V1Server, type ModelServer } from "../support/kvServices.js";
 import { StoreModel } from "../support/storeModel.js";
 import { getFailure } from "./harness.js";
-import { serveModel, V1Server, type ModelServer } from "../support/kvServices.js";
-import { closeAfterTest } from "../support/fixtures.js";
 
 describe("over TCP", () => {
   let model: StoreModel;

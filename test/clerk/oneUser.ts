@@ -1,6 +1,6 @@
 import { Access, type mprpc } from "../../proto/index.js";
-import { RpcError, RpcStatus } from "../../rpc/status.js";
 import type { MprpcController } from "../../rpc/mprpcController.js";
+import { RpcError, RpcStatus } from "../../rpc/status.js";
 
 /** An `Access` service with one user, alice, whose password is "secret". */
 export class OneUser extends Access {

@@ -1,4 +1,5 @@
 /** Random sequences of the commands in docs/guides/coming-from-redis.md have the same results here and on Redis. */
+
 import path from "node:path";
 import { Redis } from "ioredis";
 import { expect, onTestFinished, test } from "vitest";

@@ -1,6 +1,6 @@
 /** A rejected write neither delays the others nor hides a recorded outcome, at the leader or through a follower. */
+
 import { randomBytes } from "node:crypto";
-import { bytes } from "../support/bytes.js";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { Clerk, type ClerkError } from "../../clerk/index.js";
 import { RaftServerRpcUtil } from "../../clerk/raftServerRpcUtil.js";
@@ -11,6 +11,7 @@ import { OperationKind, Outcome } from "../../proto/keyValue.js";
 import { writeBatchMethod, writeMethod } from "../../proto/keyValueCodecs.js";
 import { callUnary } from "../../rpc/stub.js";
 import { addUser, changeAccess, startSecured } from "../support/access.js";
+import { bytes } from "../support/bytes.js";
 import { eventually } from "../support/eventually.js";
 import { closeAfterTest } from "../support/fixtures.js";
 import { steadyLeader } from "../support/inProcessCluster.js";

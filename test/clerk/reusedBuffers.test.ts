@@ -1,4 +1,5 @@
 /** The application may reuse a byte array as soon as the method that it was passed to has returned. */
+
 import { expect, it } from "vitest";
 import { bytes, type Clerk } from "../../clerk/index.js";
 import { register } from "../../clerk/recipes/index.js";

@@ -1,11 +1,11 @@
 import { describe, expect, it } from "vitest";
+import { bytes } from "../../clerk/codecs.js";
 import { Clerk } from "../../clerk/index.js";
+import { closeAfterTest } from "../support/fixtures.js";
+import { serveModel } from "../support/kvServices.js";
 import { StoreModel } from "../support/storeModel.js";
 import { openedHarness } from "./harness.js";
 import { SlowLink } from "./slowLink.js";
-import { closeAfterTest } from "../support/fixtures.js";
-import { serveModel } from "../support/kvServices.js";
-import { bytes } from "../../clerk/codecs.js";
 
 const MiB = 1024 * 1024;
 const value = Buffer.alloc(MiB, "v");

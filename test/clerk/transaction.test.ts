@@ -2,8 +2,8 @@ import { describe, expect, it } from "vitest";
 import type { Namespace } from "../../clerk/index.js";
 import { Outcome } from "../../proto/keyValue.js";
 import { RpcStatus } from "../../rpc/status.js";
-import { getFailure } from "./harness.js";
 import { withStore } from "./fakeCluster.js";
+import { getFailure } from "./harness.js";
 
 describe("a transaction", () => {
   it("executes its steps only if all checks pass", () =>

@@ -1,7 +1,7 @@
 import { expect, it } from "vitest";
-import { getFailure } from "./harness.js";
-import { withStore, type StoreHarness } from "./fakeCluster.js";
 import { bytes } from "../../clerk/codecs.js";
+import { withStore, type StoreHarness } from "./fakeCluster.js";
+import { getFailure } from "./harness.js";
 
 function writesOf({ nodes }: StoreHarness): number {
   return nodes[0]!.requests.filter(({ write }) => write !== null).length;

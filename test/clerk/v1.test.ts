@@ -1,8 +1,8 @@
 import { describe, expect, it } from "vitest";
 import { RpcStatus } from "../../rpc/status.js";
 import { replyAsLeader } from "../support/fakeNode.js";
-import { getFailure, harness, openedHarness, type Harness } from "./harness.js";
 import { settled } from "../support/virtualClock.js";
+import { getFailure, harness, openedHarness, type Harness } from "./harness.js";
 
 /** Creates protocol v1 nodes whose version the Clerk has not detected yet. */
 function v1Nodes(nodeCount: number): Harness {

@@ -8,11 +8,11 @@ import { command } from "../../cli/cert.js";
 import { command as kv } from "../../cli/kv.js";
 import { command as user } from "../../cli/user.js";
 import { readRevocationList, anyNodeName, getNodeDnsName } from "../../rpc/tls/tlsDirectory.js";
-import { readCertificateId } from "../support/nodeIdentity.js";
-import { outputOf, runInTerminal } from "../support/terminal.js";
 import { startNodes } from "../support/fixtures.js";
-import { tempDir } from "../support/tempDir.js";
 import { listenOnLoopback } from "../support/listen.js";
+import { readCertificateId } from "../support/nodeIdentity.js";
+import { tempDir } from "../support/tempDir.js";
+import { outputOf, runInTerminal } from "../support/terminal.js";
 
 const cert = (...args: string[]) => outputOf(runInTerminal(command, args));
 

@@ -1,9 +1,9 @@
 import { expect, test } from "vitest";
 import { commands } from "../../cli/commands.js";
 import { createCompletion } from "../../cli/completion.js";
+import { execute } from "../support/subprocess.js";
 import { outputOf, runInTerminal } from "../support/terminal.js";
 import { hasTool } from "../support/tools.js";
-import { execute } from "../support/subprocess.js";
 
 const scriptFor = (shell: string) => outputOf(runInTerminal(createCompletion(commands), [shell]));
 

@@ -3,9 +3,9 @@ import path from "node:path";
 import { describe, expect, test } from "vitest";
 import { command as backup } from "../../cli/backup.js";
 import { command as data } from "../../cli/data.js";
+import { run } from "../cluster/backup/support.js";
 import { tempDir } from "../support/tempDir.js";
 import { runInTerminal } from "../support/terminal.js";
-import { run } from "../cluster/backup/support.js";
 
 describe("mprpc-raft data argument parsing", () => {
   test.each([

@@ -1,4 +1,5 @@
 /** Every command accepts the `dataDir` that an application passes to `startNode`. */
+
 import { mkdirSync, readdirSync, renameSync } from "node:fs";
 import path from "node:path";
 import { expect, test } from "vitest";

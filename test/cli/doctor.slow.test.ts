@@ -1,4 +1,5 @@
 /** Runs `mprpc-raft doctor` against real nodes, so that it diagnoses real errors. */
+
 import { cp, rm } from "node:fs/promises";
 import path from "node:path";
 import { afterAll, beforeAll, describe, expect, it, vi } from "vitest";
@@ -6,21 +7,21 @@ import { CertificateAuthority } from "../../cli/cert/certificateAuthority.js";
 import { addToRevocationList, writeIdentity } from "../../cli/cert/identityDirectory.js";
 import { command as doctor } from "../../cli/doctor.js";
 import { command as status } from "../../cli/status.js";
-import { MprpcConfig, formatConfigFile } from "../../config/mprpcConfig.js";
-import { createBootstrap } from "../../cluster/node/nodeBootstrap.js";
 import { diagnose, type Verdict } from "../../cluster/admin/diagnosis/diagnosis.js";
 import { observe } from "../../cluster/admin/observer.js";
+import { createBootstrap } from "../../cluster/node/nodeBootstrap.js";
+import { MprpcConfig, formatConfigFile } from "../../config/mprpcConfig.js";
 import { startKvNode, type KvNode } from "../../kvserver/kvNode.js";
 import { MaintenanceMethods } from "../../proto/index.js";
+import { startSecured } from "../support/access.js";
 import { closeLater } from "../support/cleanup.js";
 import { waitForDiagnosis, waitTimeoutMs } from "../support/eventually.js";
-import { freePorts } from "../support/freePorts.js";
-import type { Address } from "../support/processCluster.js";
-import { readCertificateId } from "../support/nodeIdentity.js";
-import { runInTerminal } from "../support/terminal.js";
 import { closeAfterTest, startNodes } from "../support/fixtures.js";
+import { freePorts } from "../support/freePorts.js";
 import { steadyLeader, type InProcessCluster } from "../support/inProcessCluster.js";
-import { startSecured } from "../support/access.js";
+import { readCertificateId } from "../support/nodeIdentity.js";
+import type { Address } from "../support/processCluster.js";
+import { runInTerminal } from "../support/terminal.js";
 
 /** Reruns `mprpc-raft doctor` until its output contains all `texts`, and returns the output. */
 function expectDiagnosis(

@@ -3,14 +3,14 @@ import { readFile, writeFile } from "node:fs/promises";
 import path from "node:path";
 import { Readable } from "node:stream";
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
-import { command } from "../../cli/kv.js";
 import type { Clerk } from "../../clerk/index.js";
+import { command } from "../../cli/kv.js";
 import { eventually } from "../support/eventually.js";
-import { mprpcScript } from "../support/processCluster.js";
-import { outputOf, runInTerminal, type CommandResult } from "../support/terminal.js";
-import { shareTempDir } from "../support/tempDir.js";
 import { InProcessCluster } from "../support/inProcessCluster.js";
+import { mprpcScript } from "../support/processCluster.js";
 import { Subprocess } from "../support/subprocess.js";
+import { shareTempDir } from "../support/tempDir.js";
+import { outputOf, runInTerminal, type CommandResult } from "../support/terminal.js";
 
 /** Tests `mprpc-raft kv` against a real node. */
 

@@ -6,11 +6,11 @@ import { writeIdentity } from "../../cli/cert/identityDirectory.js";
 import { command } from "../../cli/kv.js";
 import { formatConfigFile } from "../../config/mprpcConfig.js";
 import { tlsDirectory } from "../../rpc/tls/tlsDirectory.js";
-import { StoreModel } from "../support/storeModel.js";
 import { OneUser } from "../clerk/oneUser.js";
-import { runInTerminal, type CommandResult } from "../support/terminal.js";
-import { shareTempDir } from "../support/tempDir.js";
 import { serveModel, type ModelServer } from "../support/kvServices.js";
+import { StoreModel } from "../support/storeModel.js";
+import { shareTempDir } from "../support/tempDir.js";
+import { runInTerminal, type CommandResult } from "../support/terminal.js";
 
 describe("command-line credentials", () => {
   const directory = shareTempDir();

@@ -1,14 +1,14 @@
 import { describe, expect, it } from "vitest";
 import { readMembers, type MemberList } from "../../clerk/memberList.js";
-import { ClusterMethods } from "../../proto/index.js";
 import { memberCommand } from "../../cli/member.js";
-import { readRevocationList } from "../../rpc/tls/tlsDirectory.js";
+import { ClusterMethods } from "../../proto/index.js";
 import { RpcStatus } from "../../rpc/status.js";
+import { readRevocationList } from "../../rpc/tls/tlsDirectory.js";
 import { FakeCluster } from "../clerk/fakeCluster.js";
 import { startSecured } from "../support/access.js";
+import { eventually } from "../support/eventually.js";
 import { closeAfterTest } from "../support/fixtures.js";
 import { readCertificateId } from "../support/nodeIdentity.js";
-import { eventually } from "../support/eventually.js";
 import {
   outputOf,
   runInTerminal,

@@ -1,13 +1,13 @@
 import { writeFile } from "node:fs/promises";
 import path from "node:path";
 import { afterAll, beforeAll, expect, test } from "vitest";
+import { clerkDefaults } from "../../clerk/index.js";
 import { command as backup } from "../../cli/backup.js";
 import { command as member } from "../../cli/member.js";
 import { ClusterDescriptor } from "../../proto/index.js";
 import { RpcProvider, RpcStatus, type RpcService } from "../../rpc/index.js";
-import { runInTerminal } from "../support/terminal.js";
 import { shareTempDir } from "../support/tempDir.js";
-import { clerkDefaults } from "../../clerk/index.js";
+import { runInTerminal } from "../support/terminal.js";
 
 /** The node is busy for longer than the commands wait by default, and then gives a final response. */
 const busyMs = clerkDefaults.attemptTimeoutMs + 500;

@@ -5,23 +5,23 @@ import { join } from "node:path";
 import { Readable } from "node:stream";
 import { afterAll, beforeAll, expect, it } from "vitest";
 import { withAccess } from "../../cli/accessClient.js";
+import type { Command } from "../../cli/commandLine.js";
 import { command as doctor } from "../../cli/doctor.js";
 import { command as kv } from "../../cli/kv.js";
 import { command as role } from "../../cli/role.js";
 import { command as status } from "../../cli/status.js";
 import { command as user } from "../../cli/user.js";
-import type { Command } from "../../cli/commandLine.js";
 import { endOfKeys } from "../../proto/keyValue.js";
 import { waitForDiagnosis, waitTimeoutMs } from "../support/eventually.js";
+import { InProcessCluster, steadyLeader } from "../support/inProcessCluster.js";
 import { mprpcScript } from "../support/processCluster.js";
+import { shareTempDir } from "../support/tempDir.js";
 import {
   outputOf,
   runInTerminal,
   type CommandResult,
   type TestTerminal,
 } from "../support/terminal.js";
-import { shareTempDir } from "../support/tempDir.js";
-import { InProcessCluster, steadyLeader } from "../support/inProcessCluster.js";
 import { hasTool } from "../support/tools.js";
 
 const directory = shareTempDir();

@@ -1,4 +1,5 @@
 /** Generates docs/reference/settings.md. After changing a setting: `npx vitest run settingsReference --update`. */
+
 import { expect, test } from "vitest";
 import { environmentName } from "../../config/settings.js";
 import { embeddedDefaults } from "../../embed/options.js";

@@ -1,4 +1,5 @@
 /** Several processes with one data directory. */
+
 import { once } from "node:events";
 import { linkSync, readFileSync, renameSync, statSync, writeFileSync } from "node:fs";
 import path from "node:path";
@@ -9,12 +10,12 @@ import { connectToOwner, ownDirectory, readOwnerFile } from "../../embed/ownerFi
 import { silentLogger } from "../../lib/logger.js";
 import { LocalNode } from "../../proto/index.js";
 import { RpcProvider } from "../../rpc/rpcProvider.js";
-import { freePorts } from "../support/freePorts.js";
-import { planInstances, runProgram, secret, start, startProcess } from "./instances.js";
 import { waitTimeoutMs } from "../support/eventually.js";
+import { freePorts } from "../support/freePorts.js";
 import { root } from "../support/processCluster.js";
 import { execute } from "../support/subprocess.js";
 import { tempDir } from "../support/tempDir.js";
+import { planInstances, runProgram, secret, start, startProcess } from "./instances.js";
 
 test.each(["SIGTERM", "SIGKILL"] as const)(
   "writes, watches and locks carry on exactly once after the owner's %s",

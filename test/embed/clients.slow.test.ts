@@ -1,12 +1,13 @@
 /** Instances that are not listed in `peers`. */
+
 import { once } from "node:events";
 import { existsSync } from "node:fs";
 import path from "node:path";
 import { expect, test } from "vitest";
 import { diagnose } from "../../cluster/admin/diagnosis/diagnosis.js";
-import { planInstances, secret, start, whenReady } from "./instances.js";
 import { eventually } from "../support/eventually.js";
 import { tempDir } from "../support/tempDir.js";
+import { planInstances, secret, start, whenReady } from "./instances.js";
 
 test("a cluster scales from 3 to 30 instances and back, and all report the quorum", async () => {
   const plans = await planInstances(3);

@@ -1,4 +1,5 @@
 /** An owner that its peers can't reach gives way to an attached process. */
+
 import { expect, test } from "vitest";
 import { eventually } from "../support/eventually.js";
 import { freePorts } from "../support/freePorts.js";

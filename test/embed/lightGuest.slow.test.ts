@@ -1,4 +1,5 @@
 /** What does and does not keep a process alive, and what a small store costs. */
+
 import { readdirSync, statSync } from "node:fs";
 import path from "node:path";
 import { expect, onTestFinished, test } from "vitest";

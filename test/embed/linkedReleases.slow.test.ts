@@ -1,4 +1,5 @@
 /** Each release of an application links `data` to a shared directory. */
+
 import { existsSync, readdirSync, rmSync, symlinkSync } from "node:fs";
 import path from "node:path";
 import { expect, test } from "vitest";

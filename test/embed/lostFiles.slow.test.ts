@@ -6,8 +6,8 @@ import { startReplica } from "../../embed/index.js";
 import { processWide } from "../../embed/processWide.js";
 import { LocalNode_Stub } from "../../proto/index.js";
 import { eventually } from "../support/eventually.js";
-import { closeAfterTest } from "../support/fixtures.js";
 import { copy, findFile, losses, waitForMemberFile } from "../support/fileLosses.js";
+import { closeAfterTest } from "../support/fixtures.js";
 import { tempDir } from "../support/tempDir.js";
 import { planInstances, start, startProcess, whenReady } from "./instances.js";
 

@@ -1,14 +1,14 @@
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
 import { Clerk } from "../../clerk/index.js";
+import type { Command } from "../../cli/commandLine.js";
 import { command as member } from "../../cli/member.js";
 import { command as status } from "../../cli/status.js";
 import { command as user } from "../../cli/user.js";
 import { diagnose } from "../../cluster/admin/diagnosis/diagnosis.js";
-import type { Command } from "../../cli/commandLine.js";
-import { freePorts } from "../support/freePorts.js";
 import { startTestCluster } from "../../embed/testing/index.js";
 import { createStatuses } from "../cluster/admin/status.js";
 import { eventually } from "../support/eventually.js";
+import { freePorts } from "../support/freePorts.js";
 import { outputOf, runInTerminal } from "../support/terminal.js";
 
 const storeTerms = /keys|revision|lease|watch|quota|history|session|etcd/i;

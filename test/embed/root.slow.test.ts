@@ -1,4 +1,5 @@
 /** Root, as under sudo or cron, visits the store of another user. */
+
 import { chownSync, mkdirSync, readdirSync, symlinkSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { describe, expect, test } from "vitest";

@@ -6,9 +6,9 @@ import { Clerk } from "../../clerk/clerk.js";
 import { diagnose } from "../../cluster/admin/diagnosis/diagnosis.js";
 import { ConfigError, startReplica, type EmbedOptions } from "../../embed/index.js";
 import { CommandRejectedError } from "../../embed/machine/stateMachine.js";
+import { startNode } from "../../embed/startNode.js";
 import { eventually } from "../support/eventually.js";
 import { tempDir } from "../support/tempDir.js";
-import { startNode } from "../../embed/startNode.js";
 import { planInstances, secret } from "./instances.js";
 
 class Counter {

@@ -1,4 +1,5 @@
 // An application with an embedded node, controlled over IPC by threadPool.slow.test.ts.
+
 import { execFileSync } from "node:child_process";
 import { open, stat } from "node:fs/promises";
 import { startNode } from "../../dist/embed/index.js";

@@ -1,8 +1,8 @@
 import { createHash } from "node:crypto";
 import { setLogTime, setWallTime } from "../../cluster/commandHead.js";
-import { noBytes } from "../../lib/bytes.js";
 import { encodeBoostOp, type Op } from "../../kvserver/state/cpp/boostOp.js";
 import { toTxn } from "../../kvserver/state/cpp/opEntries.js";
+import { KvStateMachine } from "../../kvserver/state/kvStateMachine.js";
 import {
   encodeLeaseEntry,
   encodeSession,
@@ -10,10 +10,10 @@ import {
   SessionAction,
   type CostLimits,
 } from "../../kvserver/state/log/entries.js";
-import { Evaluation } from "../../kvserver/state/transactionEvaluation.js";
 import { Output, type EncodedResult, type KeyValueState } from "../../kvserver/state/results.js";
-import { KvStateMachine } from "../../kvserver/state/kvStateMachine.js";
 import { snapshotState } from "../../kvserver/state/stateSnapshot.js";
+import { Evaluation } from "../../kvserver/state/transactionEvaluation.js";
+import { noBytes } from "../../lib/bytes.js";
 import { runToEnd } from "../../lib/scheduler.js";
 import type { Outcome, Result, Txn, WriteRequest } from "../../proto/keyValue.js";
 import {

@@ -1,6 +1,6 @@
 import { expect, it } from "vitest";
-import { Health_Stub, ServingStatus } from "../../rpc/services/index.js";
 import { Reflection_Stub } from "../../rpc/services/gen/services.js";
+import { Health_Stub, ServingStatus } from "../../rpc/services/index.js";
 import { startNodes } from "../support/fixtures.js";
 
 /** The health and reflection services of a node, for load balancers and `mprpc-raft call`. */

@@ -1,26 +1,26 @@
 import path from "node:path";
 import { afterEach, beforeEach, describe, expect, it, vi } from "vitest";
-import { encodeAccess } from "../../kvserver/state/log/entries.js";
-import { kvDefaults, type KvOptions } from "../../kvserver/options.js";
-import { replicated } from "../../proto/limits.js";
 import { ByteArena } from "../../kvserver/mvcc/byteArena.js";
+import { kvDefaults, type KvOptions } from "../../kvserver/options.js";
+import { encodeAccess } from "../../kvserver/state/log/entries.js";
+import { realEnvironment } from "../../lib/environment.js";
 import { OperationKind, Outcome as Outcomes } from "../../proto/keyValue.js";
 import { readMethod, readRequestCodec, writeMethod } from "../../proto/keyValueCodecs.js";
+import { replicated } from "../../proto/limits.js";
 import type { AppendEntries } from "../../raft/core/index.js";
 import type { RaftOptions } from "../../raft/options.js";
 import type { StorageOptions } from "../../raft/persister/options.js";
 import { WalPersister } from "../../raft/persister/walPersister.js";
-import { realEnvironment } from "../../lib/environment.js";
 import type { RaftPeer } from "../../raft/raftPeer.js";
 import { interceptService } from "../../rpc/server/interceptService.js";
 import { RpcStatus } from "../../rpc/status.js";
+import { appendEntries } from "../raft/core/harness.js";
 import { roundTrip } from "../support/encoding.js";
 import { eventually } from "../support/eventually.js";
-import { getErr, v1, v2, TestServer, toText, type Outcome, type Write } from "./testServer.js";
-import { tempDir } from "../support/tempDir.js";
-import { appendEntries } from "../raft/core/harness.js";
 import { followingPeer, silentPeer, votingPeer } from "../support/raftPeers.js";
+import { tempDir } from "../support/tempDir.js";
 import { captureWarnings } from "../support/warnings.js";
+import { getErr, v1, v2, TestServer, toText, type Outcome, type Write } from "./testServer.js";
 
 /** Tests a single KvServer on a real data directory, called in-process. */
 

@@ -1,4 +1,5 @@
 /** Small byte arrays share blocks of 64 KiB. A long-lived one must not pin a block of short-lived ones. */
+
 import { expect, test } from "vitest";
 import { Clerk } from "../../clerk/index.js";
 import { KiB } from "../../lib/bytes.js";

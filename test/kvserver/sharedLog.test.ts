@@ -1,11 +1,11 @@
 import { expect, onTestFinished, test } from "vitest";
-import type { kvServerRpc_Stub } from "../support/kvServerRpc.js";
 import { realEnvironment } from "../../lib/environment.js";
 import { WalPersister } from "../../raft/persister/walPersister.js";
-import { eventually } from "../support/eventually.js";
-import { TestServer } from "./testServer.js";
-import { tempDir } from "../support/tempDir.js";
 import { connectKv, serve } from "../rpc/support.js";
+import { eventually } from "../support/eventually.js";
+import type { kvServerRpc_Stub } from "../support/kvServerRpc.js";
+import { tempDir } from "../support/tempDir.js";
+import { TestServer } from "./testServer.js";
 
 const MiB = 1024 * 1024;
 

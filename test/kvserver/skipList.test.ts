@@ -1,12 +1,12 @@
 import * as fc from "fast-check";
-import { bytes } from "../support/bytes.js";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { ByteHash } from "../../kvserver/mvcc/byteHash.js";
-import { SkipList } from "../../kvserver/skipList.js";
 import type { Cursor, SavedVersion, Version } from "../../kvserver/mvcc/versionedStore.js";
 import { Versions } from "../../kvserver/mvcc/versions.js";
+import { SkipList } from "../../kvserver/skipList.js";
 import { noBytes, toLatin1 } from "../../lib/bytes.js";
 import { endOfKeys } from "../../proto/keyValue.js";
+import { bytes } from "../support/bytes.js";
 import { drainCursor } from "../support/modelStore.js";
 import { Prng } from "../support/prng.js";
 import { getSampleSize } from "../support/thorough.js";

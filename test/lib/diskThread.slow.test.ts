@@ -4,9 +4,9 @@ import { build } from "esbuild";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { DiskThread } from "../../lib/files/diskThread.js";
 import { eventually } from "../support/eventually.js";
+import { useFakeTimers, useRealTimers } from "../support/fakeTimers.js";
 import { execute } from "../support/subprocess.js";
 import { tempDir } from "../support/tempDir.js";
-import { useFakeTimers, useRealTimers } from "../support/fakeTimers.js";
 
 /** Bundles and minifies diskThreadScenario.mjs, and returns its output once it has exited by itself. */
 async function runScenario(name: string): Promise<unknown> {

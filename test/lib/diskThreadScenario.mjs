@@ -1,4 +1,5 @@
 // Uses nodeFs in a worker thread, and prints the outcome as JSON. See diskThread.slow.test.ts.
+
 import { execFileSync } from "node:child_process";
 import { randomBytes } from "node:crypto";
 import { once } from "node:events";

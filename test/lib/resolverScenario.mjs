@@ -1,4 +1,5 @@
 // Runs in its own network and mount namespaces, where it is both the DNS server and its client.
+
 import { createSocket } from "node:dgram";
 import { lookup } from "node:dns/promises";
 import { once } from "node:events";

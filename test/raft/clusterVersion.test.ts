@@ -1,7 +1,7 @@
 import { expect, test } from "vitest";
 import { eventually } from "../support/eventually.js";
-import { RaftDrivers, takeSnapshot, type RaftNode } from "../support/raftDrivers.js";
 import { closeAfterTest } from "../support/fixtures.js";
+import { RaftDrivers, takeSnapshot, type RaftNode } from "../support/raftDrivers.js";
 
 let cluster: RaftDrivers;
 

@@ -1,18 +1,19 @@
 /** A command must fit in both a WAL record and an AppendEntries request. */
+
 import { expect, test } from "vitest";
 import { ApplyChan } from "../../raft/applyChan.js";
 import type { AppendEntries } from "../../raft/core/types.js";
 import type { WalPersister } from "../../raft/persister/walPersister.js";
 import { Raft } from "../../raft/raft.js";
-import { raftService } from "../../raft/raftRpcUtil/raftMethods.js";
 import type { RaftPeer } from "../../raft/raftPeer.js";
+import { raftService } from "../../raft/raftRpcUtil/raftMethods.js";
 import { RaftRpcUtil } from "../../raft/raftRpcUtil/raftRpcUtil.js";
 import { RpcProvider } from "../../rpc/rpcProvider.js";
+import { closeLater } from "../support/cleanup.js";
 import { eventually } from "../support/eventually.js";
 import { MemoryDisk } from "../support/memoryDisk.js";
-import { open } from "./persister/support.js";
 import { success } from "./core/harness.js";
-import { closeLater } from "../support/cleanup.js";
+import { open } from "./persister/support.js";
 
 const raft = { minElectionTimeoutMs: 50, maxElectionTimeoutMs: 100 };
 

@@ -1,4 +1,5 @@
 /** Tests the full Raft driver on disks that stall, fail or fill up. */
+
 import { beforeEach, expect, it } from "vitest";
 import { StorageError } from "../../lib/files/storageError.js";
 import { eventually } from "../support/eventually.js";

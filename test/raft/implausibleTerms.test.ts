@@ -1,18 +1,19 @@
 /** A message with an implausibly large term must not change the node's term. */
+
 import { afterEach, beforeEach, expect, test } from "vitest";
 import { ApplyChan } from "../../raft/applyChan.js";
 import { Raft } from "../../raft/raft.js";
-import { raftService } from "../../raft/raftRpcUtil/raftMethods.js";
 import type { RaftPeer } from "../../raft/raftPeer.js";
+import { raftService } from "../../raft/raftRpcUtil/raftMethods.js";
 import { RaftService } from "../../raft/raftRpcUtil/raftService.js";
 import { MprpcController } from "../../rpc/mprpcController.js";
 import { RpcStatus } from "../../rpc/status.js";
 import { eventually } from "../support/eventually.js";
 import { MemoryDisk } from "../support/memoryDisk.js";
 import { createNodeIdentity } from "../support/nodeIdentity.js";
-import { open } from "./persister/support.js";
-import { appendEntries, granted, success } from "./core/harness.js";
 import { silentPeer } from "../support/raftPeers.js";
+import { appendEntries, granted, success } from "./core/harness.js";
+import { open } from "./persister/support.js";
 
 const hugeTerm = 2 ** 53 - 1;
 

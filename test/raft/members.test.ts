@@ -1,9 +1,9 @@
 import { expect, test } from "vitest";
+import { nativeVersion } from "../../raft/core/clusterVersions.js";
 import type { Member } from "../../raft/core/index.js";
 import { eventually } from "../support/eventually.js";
-import { RaftDrivers, takeSnapshot, type RaftNode } from "../support/raftDrivers.js";
 import { closeAfterTest } from "../support/fixtures.js";
-import { nativeVersion } from "../../raft/core/clusterVersions.js";
+import { RaftDrivers, takeSnapshot, type RaftNode } from "../support/raftDrivers.js";
 
 let cluster: RaftDrivers;
 

@@ -1,7 +1,7 @@
 import { describe, expect, it, vi } from "vitest";
 import { eventually } from "../support/eventually.js";
-import { RaftDrivers, startDrivers, takeSnapshot, type RaftNode } from "../support/raftDrivers.js";
 import { closeAfterTest } from "../support/fixtures.js";
+import { RaftDrivers, startDrivers, takeSnapshot, type RaftNode } from "../support/raftDrivers.js";
 
 let cluster: RaftDrivers;
 

@@ -1,4 +1,5 @@
 /** Code that belongs to a call runs in that call's async context. transports.test.ts covers handlers on every protocol. */
+
 import { AsyncLocalStorage } from "node:async_hooks";
 import { afterAll, describe, expect, test } from "vitest";
 import { inBackground } from "../../lib/background.js";

@@ -1,6 +1,6 @@
 /** Tests per-connection authentication and the limit exemptions for privileged clients. */
+
 import { once } from "node:events";
-import { bytes } from "../support/bytes.js";
 import { connect, createServer, type AddressInfo, type Socket } from "node:net";
 import { join } from "node:path";
 import { describe, expect, onTestFinished, test } from "vitest";
@@ -15,11 +15,14 @@ import {
   type RpcProviderOptions,
   type RpcService,
 } from "../../rpc/index.js";
-import { callUnary, rejectCall } from "../../rpc/stub.js";
 import { maxSurplusConnections } from "../../rpc/server/listener.js";
-import { HealthService } from "../../rpc/services/index.js";
 import { HealthMethods } from "../../rpc/services/gen/services.js";
+import { HealthService } from "../../rpc/services/index.js";
+import { callUnary, rejectCall } from "../../rpc/stub.js";
+import { bytes } from "../support/bytes.js";
 import { kvServerRpc_Stub, kvServerRpcMethods } from "../support/kvServerRpc.js";
+import { rejectionOf } from "../support/rejection.js";
+import { tempDir } from "../support/tempDir.js";
 import {
   connectKv,
   deferred,
@@ -32,8 +35,6 @@ import {
   type RawSocket,
 } from "./support.js";
 import { frame } from "./wireFrames.js";
-import { rejectionOf } from "../support/rejection.js";
-import { tempDir } from "../support/tempDir.js";
 
 class Name implements Principal {
   readonly privileged: boolean;

@@ -1,7 +1,8 @@
 /** Calls that are sent again, and the call option `parent`. */
+
 import { describe, expect, test } from "vitest";
-import { bytes } from "../support/bytes.js";
 import { interceptChannel, MprpcController, RpcError, RpcStatus } from "../../rpc/index.js";
+import { bytes } from "../support/bytes.js";
 import { execute } from "../support/subprocess.js";
 import { echo, join, keys, retryOnce, startUpload } from "./requestSupport.js";
 import { collect, get, startFeed, texts, watch } from "./streamSupport.js";

@@ -1,7 +1,7 @@
 import { afterEach, describe, expect, test, vi } from "vitest";
+import { MprpcController, type CallOptions, type RpcProviderOptions } from "../../rpc/index.js";
 import { bytes } from "../support/bytes.js";
 import { kvServerRpcMethods, type kvServerRpc_Stub, type GetArgs } from "../support/kvServerRpc.js";
-import { MprpcController, type CallOptions, type RpcProviderOptions } from "../../rpc/index.js";
 import {
   connectKv,
   deferred,

@@ -1,8 +1,8 @@
 import { expect, test } from "vitest";
-import { bytes } from "../support/bytes.js";
 import { RpcHeaderCodec } from "../../proto/index.js";
-import { GetArgsCodec, GetReplyCodec } from "../support/kvServerRpc.js";
 import { detail, findDetail, RpcError, RpcStatus, type ErrorDetail } from "../../rpc/index.js";
+import { bytes } from "../support/bytes.js";
+import { GetArgsCodec, GetReplyCodec } from "../support/kvServerRpc.js";
 import { collect, get, startFeed, texts, watch } from "./streamSupport.js";
 import { text } from "./support.js";
 

@@ -1,9 +1,9 @@
 import { Socket } from "node:net";
-import { bytes } from "../support/bytes.js";
 import fc from "fast-check";
 import { afterEach, describe, expect, test, vi } from "vitest";
-import { kvServerRpc_Stub, kvServerRpcMethods } from "../support/kvServerRpc.js";
 import { MprpcController, RpcError, RpcProvider, RpcStatus } from "../../rpc/index.js";
+import { bytes } from "../support/bytes.js";
+import { kvServerRpc_Stub, kvServerRpcMethods } from "../support/kvServerRpc.js";
 import {
   closeAll,
   closeLater,

@@ -1,13 +1,15 @@
 import { afterEach, describe, expect, test, vi } from "vitest";
-import { bytes } from "../support/bytes.js";
 import { noBytes } from "../../lib/bytes.js";
 import { RpcReplyHeaderCodec } from "../../proto/index.js";
-import { GetReplyCodec } from "../support/kvServerRpc.js";
+import { ByteWriter } from "../../rpc/byteWriter.js";
 import { rejectedFlag } from "../../rpc/frames/framing.js";
 import { RpcStatus, type RpcError, type RpcProviderOptions } from "../../rpc/index.js";
 import { maxTransferMs } from "../../rpc/options.js";
-import { ByteWriter } from "../../rpc/byteWriter.js";
 import { parkedTimeoutMs } from "../../rpc/server/callRunner.js";
+import { bytes } from "../support/bytes.js";
+import { encode } from "../support/encoding.js";
+import { useFakeTimers, useRealTimers } from "../support/fakeTimers.js";
+import { GetReplyCodec } from "../support/kvServerRpc.js";
 import { bufferBytesInUse, collectGarbage } from "../support/memory.js";
 import {
   connectKv,
@@ -22,8 +24,6 @@ import {
   type Deferred,
 } from "./support.js";
 import { frame, getFrame, kvFrame, readReplies, type ReplyFrame } from "./wireFrames.js";
-import { encode } from "../support/encoding.js";
-import { useFakeTimers, useRealTimers } from "../support/fakeTimers.js";
 
 afterEach(() => useRealTimers());
 

@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
-import { readMetadata } from "../../rpc/metadata.js";
 import { Metadata, MprpcController } from "../../rpc/index.js";
+import { readMetadata } from "../../rpc/metadata.js";
 
 test("Metadata behaves like Headers", () => {
   const metadata = new Metadata({ A: ["1", " 2 "], b: "a", unset: undefined });

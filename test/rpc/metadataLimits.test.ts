@@ -1,10 +1,10 @@
 import { describe, expect, test } from "vitest";
-import { bytes } from "../support/bytes.js";
 import { MprpcController } from "../../rpc/index.js";
 import { rpcLimits } from "../../rpc/options.js";
+import { bytes } from "../support/bytes.js";
+import { collect, get, getMethod, startFeed, watch } from "./streamSupport.js";
 import { hold, openChannel, rawClient, text, until } from "./support.js";
 import { frame } from "./wireFrames.js";
-import { collect, get, getMethod, startFeed, watch } from "./streamSupport.js";
 
 /** Metadata that exceeds the header limit fails only its own call. */
 

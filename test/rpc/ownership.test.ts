@@ -1,4 +1,5 @@
 /** A call sends what it was given at the time, and closes its request stream however it ends. */
+
 import { once } from "node:events";
 import { createReadStream } from "node:fs";
 import { PassThrough, type Readable } from "node:stream";

@@ -1,5 +1,4 @@
 import { describe, expect, test } from "vitest";
-import { bytes } from "../support/bytes.js";
 import {
   RpcError,
   RpcStatus,
@@ -8,6 +7,7 @@ import {
   type StreamOutput,
   type StreamSource,
 } from "../../rpc/index.js";
+import { bytes } from "../support/bytes.js";
 import { collect, get, startFeed, watch } from "./streamSupport.js";
 import { openChannel, settled, text, until } from "./support.js";
 

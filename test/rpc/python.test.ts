@@ -1,13 +1,13 @@
 import { describe, expect, test } from "vitest";
-import { bytes } from "../support/bytes.js";
-import type { GetReply } from "../support/kvServerRpc.js";
 import { RpcError, RpcStatus, type MprpcController } from "../../rpc/index.js";
-import { hasTool } from "../support/tools.js";
-import { settled, text, until } from "./support.js";
-import { endless, startFeed, texts } from "./streamSupport.js";
+import { bytes } from "../support/bytes.js";
 import { waitTimeoutMs } from "../support/eventually.js";
-import { tempDir } from "../support/tempDir.js";
+import type { GetReply } from "../support/kvServerRpc.js";
 import { execute } from "../support/subprocess.js";
+import { tempDir } from "../support/tempDir.js";
+import { hasTool } from "../support/tools.js";
+import { endless, startFeed, texts } from "./streamSupport.js";
+import { settled, text, until } from "./support.js";
 
 /** A Python client, written solely from docs/reference/wire.md, calls a provider. */
 

@@ -1,8 +1,7 @@
 /** Client-streaming and bidirectional calls, on both sides of a connection. */
+
 import { PassThrough } from "node:stream";
-import { bytes } from "../support/bytes.js";
 import { describe, expect, test } from "vitest";
-import { callUnary } from "../../rpc/stub.js";
 import { toRequestSource } from "../../rpc/client/requestSource.js";
 import {
   interceptChannel,
@@ -11,12 +10,14 @@ import {
   RpcStatus,
   type Interceptor,
 } from "../../rpc/index.js";
+import { callUnary } from "../../rpc/stub.js";
+import { bytes } from "../support/bytes.js";
+import { bufferBytesInUse } from "../support/memory.js";
+import { rejectionOf } from "../support/rejection.js";
 import { echo, join, joinMethod, keys, startUpload, type Texts } from "./requestSupport.js";
 import { collect, endless, texts } from "./streamSupport.js";
-import { bufferBytesInUse } from "../support/memory.js";
 import { deferred, openChannel, rawClient, settled, text, until } from "./support.js";
 import { frame, readReplies } from "./wireFrames.js";
-import { rejectionOf } from "../support/rejection.js";
 
 type Requests = Parameters<typeof join>[1];
 

@@ -1,5 +1,4 @@
-import type { GetArgs, GetReply } from "../support/kvServerRpc.js";
-import { bytes } from "../support/bytes.js";
+import { toRequestSource, type Requests } from "../../rpc/client/requestSource.js";
 import type {
   CallOptions,
   Interceptor,
@@ -11,12 +10,13 @@ import type {
   RpcService,
 } from "../../rpc/index.js";
 import { streamMessages } from "../../rpc/interceptor.js";
+import { callServerStream } from "../../rpc/messageStream.js";
 import { streamsReplies } from "../../rpc/service.js";
 import { callUnary, settle } from "../../rpc/stub.js";
-import { callServerStream } from "../../rpc/messageStream.js";
-import { toRequestSource, type Requests } from "../../rpc/client/requestSource.js";
-import { serve } from "./support.js";
+import { bytes } from "../support/bytes.js";
+import type { GetArgs, GetReply } from "../support/kvServerRpc.js";
 import { methodsOf } from "./streamSupport.js";
+import { serve } from "./support.js";
 
 type Request = GetArgs.$Properties;
 type Reply = GetReply.$Properties;

@@ -1,11 +1,11 @@
 import { connect, createServer, type Socket } from "node:net";
-import { bytes } from "../support/bytes.js";
 import { expect, test } from "vitest";
-import { kvServerRpcMethods, type GetReply } from "../support/kvServerRpc.js";
 import { MprpcController, RpcStatus, type MprpcChannel } from "../../rpc/index.js";
+import { bytes } from "../support/bytes.js";
+import { kvServerRpcMethods, type GetReply } from "../support/kvServerRpc.js";
+import { listenOnLoopback } from "../support/listen.js";
 import { Prng } from "../support/prng.js";
 import { closeLater, openChannel, startProvider, text, until } from "./support.js";
-import { listenOnLoopback } from "../support/listen.js";
 
 /** `npm run soak -- rpc` sets SOAK_SECONDS. */
 const seconds = Number(process.env["SOAK_SECONDS"] ?? 2);

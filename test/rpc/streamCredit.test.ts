@@ -1,8 +1,8 @@
 import fc from "fast-check";
-import { bytes } from "../support/bytes.js";
 import { describe, expect, test } from "vitest";
-import { openChannel, rawClient, settled, text, until } from "./support.js";
+import { bytes } from "../support/bytes.js";
 import { collect, endless, get, startFeed, watch } from "./streamSupport.js";
+import { openChannel, rawClient, settled, text, until } from "./support.js";
 import { feedFrame, readReplies, type ReplyFrame } from "./wireFrames.js";
 
 /** Credit charged per message in addition to its size; see proto/rpcheader.proto. */

@@ -1,8 +1,9 @@
 /** Streams, one-way calls and pings, tested against raw socket peers. */
+
 import { describe, expect, test } from "vitest";
-import { bytes } from "../support/bytes.js";
 import type { RpcHeader } from "../../proto/index.js";
 import { MprpcController, type MprpcChannel } from "../../rpc/index.js";
+import { bytes } from "../support/bytes.js";
 import { collect, get, getMethod, startFeed, watch } from "./streamSupport.js";
 import { openChannel, rawClient, settled, text, until, type RawSocket } from "./support.js";
 import {

@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
-import type { StreamOutput, StreamSource } from "../../rpc/service.js";
 import { MprpcController } from "../../rpc/mprpcController.js";
+import type { StreamOutput, StreamSource } from "../../rpc/service.js";
 import { toAsyncIterable } from "../../rpc/streamSource.js";
 import { collectGarbage } from "../support/memory.js";
 

@@ -1,9 +1,9 @@
 import { PassThrough } from "node:stream";
-import { bytes } from "../support/bytes.js";
 import { describe, expect, test } from "vitest";
 import { MprpcController, RpcStatus } from "../../rpc/index.js";
 import { callServerStream } from "../../rpc/messageStream.js";
 import { callUnary } from "../../rpc/stub.js";
+import { bytes } from "../support/bytes.js";
 import {
   collect,
   endless,

@@ -1,13 +1,4 @@
 import { connect, createServer, type Server, type Socket } from "node:net";
-import { bytes } from "../support/bytes.js";
-import {
-  kvServerRpc,
-  kvServerRpc_Stub,
-  type GetArgs,
-  type GetReply,
-  type PutAppendArgs,
-  type PutAppendReply,
-} from "../support/kvServerRpc.js";
 import {
   MprpcChannel,
   RpcProvider,
@@ -16,8 +7,17 @@ import {
   type RpcProviderOptions,
   type RpcService,
 } from "../../rpc/index.js";
+import { bytes } from "../support/bytes.js";
 import { closeLater } from "../support/cleanup.js";
 import { waitTimeoutMs } from "../support/eventually.js";
+import {
+  kvServerRpc,
+  kvServerRpc_Stub,
+  type GetArgs,
+  type GetReply,
+  type PutAppendArgs,
+  type PutAppendReply,
+} from "../support/kvServerRpc.js";
 import { listenOnLoopback } from "../support/listen.js";
 
 export { closeAll, closeLater } from "../support/cleanup.js";

@@ -1,4 +1,5 @@
 /** Helpers for testing that a server yields to the event loop. */
+
 import { onTestFinished } from "vitest";
 
 /** Tracks the growth of `count()` per event-loop iteration, and returns a getter for the maximum. */

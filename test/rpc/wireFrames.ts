@@ -1,15 +1,16 @@
 /** Encodes and decodes frames using only the generated codecs, independently of `rpc/frames`. */
+
 import {
   RpcHeaderCodec,
   RpcReplyHeaderCodec,
   type RpcHeader,
   type RpcReplyHeader,
 } from "../../proto/index.js";
-import { bytes } from "../support/bytes.js";
-import { GetArgsCodec, GetReplyCodec, type GetArgs } from "../support/kvServerRpc.js";
 import { ByteWriter } from "../../rpc/byteWriter.js";
-import { rawServer, type RawServer, type RawSocket } from "./support.js";
+import { bytes } from "../support/bytes.js";
 import { encode } from "../support/encoding.js";
+import { GetArgsCodec, GetReplyCodec, type GetArgs } from "../support/kvServerRpc.js";
+import { rawServer, type RawServer, type RawSocket } from "./support.js";
 
 /** Encodes a request with an arbitrary header. */
 export function frame(header: RpcHeader.$Properties, args: Uint8Array = new Uint8Array(0)): Buffer {

@@ -1,4 +1,5 @@
 import { beforeEach, describe, expect, test } from "vitest";
+import { ClusterVersions, EntryType, versionEntry } from "../../raft/core/clusterVersions.js";
 import {
   Configuration,
   decodeMembers,
@@ -11,11 +12,10 @@ import {
   type SnapshotMeta,
   type Members,
 } from "../../raft/core/index.js";
-import { ClusterVersions, EntryType, versionEntry } from "../../raft/core/clusterVersions.js";
 import { LoggedValue } from "../../raft/core/loggedValue.js";
+import { appendEntries, requestVote, success } from "../raft/core/harness.js";
 import { DurableState } from "./durableState.js";
 import { Invariants, InvariantViolation, type CoreView, type NodeView } from "./invariants.js";
-import { appendEntries, requestVote, success } from "../raft/core/harness.js";
 
 /* Violates each invariant in turn to verify that the checker detects it. */
 

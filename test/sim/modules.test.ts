@@ -1,12 +1,12 @@
 import { describe, expect, test } from "vitest";
 import type { LogEntry } from "../../raft/core/index.js";
-import { DurableState, type DiskObserver } from "./durableState.js";
-import { reliableNetwork, SimNetwork } from "./network.js";
 import { Prng } from "../support/prng.js";
+import { VirtualClock } from "../support/virtualClock.js";
 import { SimDisk } from "./core/simDisk.js";
 import { SimRpc } from "./core/simRpc.js";
+import { DurableState, type DiskObserver } from "./durableState.js";
+import { reliableNetwork, SimNetwork } from "./network.js";
 import { Trace } from "./trace.js";
-import { VirtualClock } from "../support/virtualClock.js";
 
 /* Verifies that the simulated clock, network and disk inject the faults that they claim to. */
 

@@ -1,4 +1,5 @@
 /** The interfaces between a `SimCluster`, its faults and its nodes. */
+
 import type { Members } from "../../raft/core/index.js";
 import type { Prng } from "../support/prng.js";
 import type { VirtualClock } from "../support/virtualClock.js";

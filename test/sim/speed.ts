@@ -1,8 +1,9 @@
 /** `npm run bench -- sim`: measures simulated seconds per real second for a typical cluster. */
+
 import { reliableNetwork } from "./network.js";
 import { Servers } from "./servers/servers.js";
-import { SimCluster } from "./simCluster.js";
 import { healthyDisk, plainClients, type ServerTuning } from "./servers/serverTuning.js";
+import { SimCluster } from "./simCluster.js";
 
 const runs = 10;
 const runMs = 60_000;

@@ -1,7 +1,8 @@
 /** Users, roles and node credentials in an `InProcessCluster` with TLS. */
+
 import path from "node:path";
-import { knownVersion } from "../../cluster/node/peerMode.js";
 import { readMemberState } from "../../cluster/identity/quarantine.js";
+import { knownVersion } from "../../cluster/node/peerMode.js";
 import { Access_Stub, type mprpc } from "../../proto/index.js";
 import { NodeHandshake } from "../../raft/handshake/nodeHandshake.js";
 import { PeerDirectory } from "../../raft/handshake/peerDirectory.js";

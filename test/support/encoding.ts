@@ -1,5 +1,5 @@
-import { RpcError, RpcStatus, type Codec } from "../../rpc/index.js";
 import { ByteWriter } from "../../rpc/byteWriter.js";
+import { RpcError, RpcStatus, type Codec } from "../../rpc/index.js";
 
 /** @param borrows whether the writer may reference large fields instead of copying them. */
 export function encode<T, Init>(codec: Codec<T, Init>, message: Init, borrows = false): Buffer {

@@ -10,7 +10,6 @@ import type {
   WatchStream,
   NodeReply,
 } from "../../clerk/serverNode.js";
-import type { ServerStatus } from "../../proto/nodeStatus.js";
 import { noBytes } from "../../lib/bytes.js";
 import {
   OperationKind,
@@ -30,13 +29,21 @@ import {
   writeRequestCodec,
   type Init,
 } from "../../proto/keyValueCodecs.js";
+import type { ServerStatus } from "../../proto/nodeStatus.js";
 import { writes } from "../../proto/operations.js";
 import { type RpcError, RpcStatus } from "../../rpc/status.js";
-import type { VirtualEnvironment } from "./virtualClock.js";
 import { roundTrip } from "./encoding.js";
+import type { VirtualEnvironment } from "./virtualClock.js";
 
 type FakeMethod =
-  "Write" | "WriteBatch" | "Read" | "KeepAlive" | "PutAppend" | "Get" | "OpenSession" | "Status";
+  | "Write"
+  | "WriteBatch"
+  | "Read"
+  | "KeepAlive"
+  | "PutAppend"
+  | "Get"
+  | "OpenSession"
+  | "Status";
 
 type Put = PutAppendRequest & { readonly FirstUnfinished: number };
 

@@ -1,4 +1,5 @@
 /** Wraps a `MemoryDisk` to inject a failure or a short write into one call. */
+
 import { writeFully, writeFullySync } from "../../lib/files/nodeFs.js";
 import { systemError } from "../../lib/files/storageError.js";
 import { dataSync, type StorageFile, type StorageFs } from "../../lib/files/storageFs.js";

@@ -1,8 +1,9 @@
 /** Clusters and other resources that are released when the current test finishes. */
+
 import { afterAll, onTestFinished } from "vitest";
-import { ProcessCluster } from "./processCluster.js";
-import { InProcessCluster } from "./inProcessCluster.js";
 import { hasOpenssl, TestPki } from "./certificates.js";
+import { InProcessCluster } from "./inProcessCluster.js";
+import { ProcessCluster } from "./processCluster.js";
 
 /** Call this in a test or in `beforeEach`. Resources are closed in reverse order. */
 export function closeAfterTest<T extends { close(): unknown }>(resource: T): T {

@@ -1,5 +1,6 @@
 // Usage: floodingClient.mjs NODES_FILE
 // Writes as fast as it can until it is killed, and ignores failures.
+
 import { Clerk } from "mprpc-raft/clerk";
 
 const writerCount = 2_000;

@@ -5,6 +5,7 @@
  * therefore lie in ranges of 1,000 ports, and the 2,000 ports after each range are left for those servers. All of these
  * ports are below 32,768: higher ones are ephemeral, and C++ nodes can't use them.
  */
+
 import { randomInt } from "node:crypto";
 import { listenOn, portsEnd } from "../../lib/freePorts.js";
 

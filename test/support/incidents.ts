@@ -1,14 +1,15 @@
 /** Incident scenarios on real clusters, as an on-call operator would encounter them. */
+
 import { spawn } from "node:child_process";
 import { statfs, writeFile } from "node:fs/promises";
 import path from "node:path";
 import { CertificateAuthority } from "../../cli/cert/certificateAuthority.js";
 import { writeIdentity } from "../../cli/cert/identityDirectory.js";
-import { readCertificateId } from "./nodeIdentity.js";
 import { FailingDisk } from "../system/processes/failingDisk.js";
-import { callPauseMs } from "./eventually.js";
-import { ProcessCluster } from "./processCluster.js";
 import { BackgroundLoad } from "./backgroundLoad.js";
+import { callPauseMs } from "./eventually.js";
+import { readCertificateId } from "./nodeIdentity.js";
+import { ProcessCluster } from "./processCluster.js";
 import { mountSmallDisks } from "./tmpfs.js";
 
 const MiB = 1024 * 1024;

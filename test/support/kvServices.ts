@@ -8,7 +8,6 @@ import {
   RPC,
   type mprpc,
 } from "../../proto/index.js";
-import { raftKVRpcProctoc as kv } from "./kvServerRpc.js";
 import {
   Outcome,
   type ReadRequest,
@@ -16,8 +15,9 @@ import {
   type WriteRequest,
 } from "../../proto/keyValue.js";
 import { readMethod, writeBatchMethod, writeMethod } from "../../proto/keyValueCodecs.js";
-import { withMethods, type RpcService } from "../../rpc/service.js";
 import { RpcProvider, type RpcProviderOptions } from "../../rpc/rpcProvider.js";
+import { withMethods, type RpcService } from "../../rpc/service.js";
+import { raftKVRpcProctoc as kv } from "./kvServerRpc.js";
 import type { StoreModel } from "./storeModel.js";
 
 /** Tracks the leader among fake servers that share one state. */

@@ -3,6 +3,7 @@
  * a prefix of the unsynced directory changes. Any operation can be made to fail. After a failed sync the data stays
  * readable, but no later sync persists it.
  */
+
 import { StorageError, systemError } from "../../lib/files/storageError.js";
 import type { OpenMode, StorageFile, StorageFs } from "../../lib/files/storageFs.js";
 
@@ -85,7 +86,14 @@ export function overwrite(
 type NameChange = { readonly path: string; readonly inode: Inode | null };
 
 export type DiskOpName =
-  "write" | "sync" | "read" | "open" | "rename" | "unlink" | "syncDirectory" | "freeBytes";
+  | "write"
+  | "sync"
+  | "read"
+  | "open"
+  | "rename"
+  | "unlink"
+  | "syncDirectory"
+  | "freeBytes";
 /** Returns the errno that the operation fails with, or null. */
 export type Fault = (operation: DiskOpName, path: string) => string | null;
 

@@ -4,11 +4,9 @@ import { mkdtemp, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { fileURLToPath } from "node:url";
-import { command as cert } from "../../cli/cert.js";
 import { Clerk, type ClerkSettings, type ServerStatus } from "../../clerk/index.js";
+import { command as cert } from "../../cli/cert.js";
 import { formatConfigFile } from "../../config/mprpcConfig.js";
-
-import { freePorts } from "./freePorts.js";
 import {
   cppHost,
   CppNode,
@@ -17,6 +15,7 @@ import {
 } from "../system/interop/cppProcesses.js";
 import type { NamespaceNetwork } from "../system/processes/network/namespaceNetwork.js";
 import { eventually, waitTimeoutMs } from "./eventually.js";
+import { freePorts } from "./freePorts.js";
 import { runInTerminal } from "./terminal.js";
 
 /** Searches upward for the package root, because this file also runs from build/. */

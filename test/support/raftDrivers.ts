@@ -1,22 +1,22 @@
 import { EventEmitter, once } from "node:events";
+import { NodeGroup } from "../../embed/testing/nodeGroup.js";
+import { realEnvironment } from "../../lib/environment.js";
+import { silentLogger, type Logger } from "../../lib/logger.js";
 import { ApplyChan } from "../../raft/applyChan.js";
 import type { ApplyMsg } from "../../raft/applyMsg.js";
-import type { RaftOptions } from "../../raft/options.js";
-import { WalPersister } from "../../raft/persister/walPersister.js";
-import { MemoryDisk } from "./memoryDisk.js";
-import { realEnvironment } from "../../lib/environment.js";
-import { Raft } from "../../raft/raft.js";
 import { firstMembers } from "../../raft/core/index.js";
 import type {
   ClusterVersion,
   InstallSnapshot,
   InstallSnapshotReply,
 } from "../../raft/core/types.js";
+import type { RaftOptions } from "../../raft/options.js";
+import { WalPersister } from "../../raft/persister/walPersister.js";
+import { Raft } from "../../raft/raft.js";
 import type { RaftPeer } from "../../raft/raftPeer.js";
-import { silentLogger, type Logger } from "../../lib/logger.js";
-import { NodeGroup } from "../../embed/testing/nodeGroup.js";
 import { eventually, waitTimeoutMs } from "./eventually.js";
 import { closeAfterTest } from "./fixtures.js";
+import { MemoryDisk } from "./memoryDisk.js";
 
 /** Full Raft drivers with real clocks, in-memory disks and an in-process network. */
 

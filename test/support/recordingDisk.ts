@@ -2,6 +2,7 @@
  * Wraps a `MemoryDisk` and records each change along with the state reported durable at that point. `DiskImage`
  * enumerates the possible crash states for a prefix of the trace.
  */
+
 import type { StorageFile, StorageFs } from "../../lib/files/storageFs.js";
 import { type Files, MemoryDisk } from "./memoryDisk.js";
 

@@ -1,12 +1,12 @@
 import type { PutAppendRequest } from "../../clerk/serverNode.js";
+import { checkBatch, checkWrite } from "../../kvserver/requests/validation.js";
+import { KvStateMachine } from "../../kvserver/state/kvStateMachine.js";
+import { canWrite, hasResults } from "../../kvserver/state/log/operationRules.js";
 import {
   revisionBefore,
   unpackOutcome,
   unpackRevision,
 } from "../../kvserver/state/packedOutcome.js";
-import { canWrite, hasResults } from "../../kvserver/state/log/operationRules.js";
-import { KvStateMachine } from "../../kvserver/state/kvStateMachine.js";
-import { checkBatch, checkWrite } from "../../kvserver/requests/validation.js";
 import { noBytes } from "../../lib/bytes.js";
 import {
   endOfKeys,
@@ -19,8 +19,8 @@ import {
   type WriteBatchRequest,
   type WriteRequest,
 } from "../../proto/keyValue.js";
-import { createOperation } from "../../proto/writeRequestCodec.js";
 import { replicated } from "../../proto/limits.js";
+import { createOperation } from "../../proto/writeRequestCodec.js";
 import { createCommand, createWrite, evaluate } from "../kvserver/commands.js";
 import { toText } from "../kvserver/testServer.js";
 import type { FakeRequest } from "./fakeNode.js";

@@ -1,7 +1,7 @@
 import { mkdir } from "node:fs/promises";
 import type { ProcessCluster } from "./processCluster.js";
-import { reportMissing } from "./tools.js";
 import { execute } from "./subprocess.js";
+import { reportMissing } from "./tools.js";
 
 /** A small real file system that a test can fill. Only root can mount one. */
 

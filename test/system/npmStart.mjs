@@ -1,4 +1,5 @@
 // Runs `npm start` and the Clerk test program on any platform. Argument: DATA_DIR
+
 import { execFileSync, spawn } from "node:child_process";
 import { once } from "node:events";
 

@@ -3,15 +3,16 @@
  * minute, so both run side by side and alternate in slices of tens of milliseconds. Speed also depends on core
  * placement, so all processes are restarted several times.
  */
+
 import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { parseArgs } from "node:util";
+import type * as ClerkModule from "mprpc-raft/clerk";
 import type * as RpcModule from "mprpc-raft/rpc";
 import type * as ServicesModule from "mprpc-raft/rpc/services";
-import type * as ClerkModule from "mprpc-raft/clerk";
 import { keys, runAll } from "./support/load.js";
 import { retry } from "./support/processes.js";
 import { median } from "./support/results.js";

@@ -1,4 +1,5 @@
 /** What a run leaves behind: a report for people, and hints that make the next run faster. */
+
 import { readFileSync, writeFileSync } from "node:fs";
 import type { Mutant } from "./mutant.js";
 import { mutants } from "./mutants.js";

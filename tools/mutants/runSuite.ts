@@ -6,6 +6,7 @@
  *
  * With an empty MUTANT, the tests run against the unmodified source.
  */
+
 import { relative } from "node:path";
 import type { Plugin } from "vitest/config";
 import { startVitest, type Vitest } from "vitest/node";

@@ -1,5 +1,5 @@
-import type { NodeStatusReply } from "../../../proto/nodeStatus.js";
 import { formatBytes } from "../../../lib/bytes.js";
+import type { NodeStatusReply } from "../../../proto/nodeStatus.js";
 import type { Finding } from "../apiTypes.js";
 
 /**

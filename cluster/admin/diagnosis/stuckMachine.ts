@@ -1,6 +1,6 @@
 import { type NodeStatusReply, type ServerStatus } from "../../../proto/nodeStatus.js";
-import type { Finding } from "../apiTypes.js";
 import { isBehind, isStuck } from "../../status/applyLag.js";
+import type { Finding } from "../apiTypes.js";
 
 export function stateMachineFindings(report: NodeStatusReply): Finding[] {
   return [...lagFindings(report), ...snapshotFindings(report)];

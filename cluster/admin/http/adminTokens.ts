@@ -1,4 +1,5 @@
 /** Bearer tokens for the admin port, for browsers and Prometheus, which can't use the shared secret itself. */
+
 import { toHex } from "../../../lib/bytes.js";
 import { computeMac, isSameMac } from "../../../lib/secrets.js";
 import { dateNow } from "../../../lib/timers.js";

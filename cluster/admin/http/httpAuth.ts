@@ -1,8 +1,8 @@
 import { getPeerHost, isLoopback } from "../../../lib/address.js";
 import { rejectUnknownHost } from "../../../rpc/http/crossSite.js";
-import { type Principal, type PeerIdentity } from "../../../rpc/peerIdentity.js";
 import { HttpError } from "../../../rpc/http/httpError.js";
 import type { MprpcController, CallOrigin } from "../../../rpc/mprpcController.js";
+import { type Principal, type PeerIdentity } from "../../../rpc/peerIdentity.js";
 import type { SharedSecret } from "../../../rpc/tls/sharedSecret.js";
 import {
   wrongLoginText,

@@ -5,12 +5,12 @@ import {
 } from "../../../proto/nodeStatus.js";
 import type { Member } from "../../../raft/core/index.js";
 import type { StatusDetail } from "../../accessPolicy.js";
+import type { Figure, NodeView, Overview } from "../apiTypes.js";
 import { getLatency, getStages, sumReadsPerS, type ClusterView } from "../clusterView.js";
 import { diagnose } from "../diagnosis/diagnosis.js";
 import { Reachability } from "../diagnosis/reachability.js";
 import type { AdminExtension } from "../extension.js";
 import { findLeader, type Observation } from "../observer.js";
-import type { Figure, NodeView, Overview } from "../apiTypes.js";
 
 export function buildOverview(
   view: ClusterView,

@@ -1,7 +1,8 @@
 /** How a node starts in a cluster with C++ nodes. Such a cluster has no ID, and its members are those in the config file. */
+
 import type { Environment, Timer } from "../../../lib/environment.js";
-import type { Logger } from "../../../lib/logger.js";
 import { StorageError } from "../../../lib/files/storageError.js";
+import type { Logger } from "../../../lib/logger.js";
 import type { Raft } from "../../../raft/raft.js";
 import { findClusterId } from "../../identity/memberFile.js";
 import { adviseNewCluster } from "../../newClusterAdvice.js";

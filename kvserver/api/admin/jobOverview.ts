@@ -3,6 +3,7 @@
  * their keys, so every value is validated, shortened and escaped. Cron expressions are never evaluated here, because
  * one that matches no date blocks the thread for about a second.
  */
+
 import { getQueueName } from "../../../clerk/locks/waitQueue.js";
 import { cronPrefix, type CronRecord } from "../../../clerk/recipes/cronKeys.js";
 import {

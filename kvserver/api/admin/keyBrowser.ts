@@ -14,14 +14,14 @@ import {
 } from "../../../proto/keyValue.js";
 import { decodeEntries, watchReplyCodec, writeResultEntry } from "../../../proto/keyValueCodecs.js";
 import { createRead } from "../../../proto/keyValueParts.js";
-import { RpcError, RpcStatus } from "../../../rpc/status.js";
-import type { MprpcController } from "../../../rpc/mprpcController.js";
+import { HttpError } from "../../../rpc/http/httpError.js";
 import { MessageReader } from "../../../rpc/messageReader.js";
+import type { MprpcController } from "../../../rpc/mprpcController.js";
+import { RpcError, RpcStatus } from "../../../rpc/status.js";
 import { toAsyncIterable } from "../../../rpc/streamSource.js";
 import type { User } from "../../state/users/users.js";
 import { type EncodedResult, type EntryFormat, type Store, type StoreReply } from "../../store.js";
 import { nativeWatchOptions, type EncodedReply } from "../../watch/events.js";
-import { HttpError } from "../../../rpc/http/httpError.js";
 import {
   keyDelimiters,
   maxListed,

@@ -1,22 +1,15 @@
+import { isQueueKey } from "../../../clerk/locks/waitQueue.js";
+import { prefixes, queuesPrefix } from "../../../clerk/recipes/queueKeys.js";
 import { toPromise } from "../../../cluster/requestError.js";
 import { toHex, toLatin1 } from "../../../lib/bytes.js";
 import { prefixRange, reservedRange, SortBy, type Range } from "../../../proto/keyValue.js";
 import { decodeEntries } from "../../../proto/keyValueCodecs.js";
 import { createRead } from "../../../proto/keyValueParts.js";
-import { isQueueKey } from "../../../clerk/locks/waitQueue.js";
-import { prefixes, queuesPrefix } from "../../../clerk/recipes/queueKeys.js";
 import type { RevisionAge } from "../../requests/revisionTimes.js";
 import type { FrontEndParts } from "../../requests/serviceParts.js";
 import { KeyRanges } from "../../state/users/keyRanges.js";
 import type { User } from "../../state/users/users.js";
 import { type LeaseInfo, type LeaseListing } from "../../store.js";
-import {
-  maxListed,
-  type LeaseList,
-  type LeaseView,
-  type LockHolder,
-  type WatcherView,
-} from "./storeApiTypes.js";
 import {
   formatRange,
   formatValue,
@@ -24,6 +17,13 @@ import {
   toDisplayText,
   type StoreCaller,
 } from "./keyBrowser.js";
+import {
+  maxListed,
+  type LeaseList,
+  type LeaseView,
+  type LockHolder,
+  type WatcherView,
+} from "./storeApiTypes.js";
 
 type Server = Pick<FrontEndParts, "store" | "watches" | "access" | "compactor">;
 

@@ -3,10 +3,10 @@ import type { HttpCaller } from "../../../cluster/admin/http/httpAuth.js";
 import { dateNow } from "../../../lib/timers.js";
 import { decodeEntries } from "../../../proto/keyValueCodecs.js";
 import type { FrontEndParts } from "../../requests/serviceParts.js";
-import { getStoreMetrics, getStoreUsage } from "./storeMetrics.js";
-import { getKeyView, listKeys, measurePrefix, readRanges, type StoreCaller } from "./keyBrowser.js";
 import { readJobOverview, type ReadRanges } from "./jobOverview.js";
+import { getKeyView, listKeys, measurePrefix, readRanges, type StoreCaller } from "./keyBrowser.js";
 import { listLeases } from "./leaseViews.js";
+import { getStoreMetrics, getStoreUsage } from "./storeMetrics.js";
 
 /** The store's figures, and the routes through which the admin UI browses it. */
 export function extendAdmin(server: FrontEndParts): AdminExtension {

@@ -1,7 +1,7 @@
-import { counter, gauge, type MetricFamily } from "../../../cluster/admin/metrics.js";
-import { withDefaults, type NodeStatus, type ServerStatus } from "../../../proto/nodeStatus.js";
 import type { Figure } from "../../../cluster/admin/apiTypes.js";
+import { counter, gauge, type MetricFamily } from "../../../cluster/admin/metrics.js";
 import { replicated } from "../../../proto/limits.js";
+import { withDefaults, type NodeStatus, type ServerStatus } from "../../../proto/nodeStatus.js";
 import type { FrontEndParts } from "../../requests/serviceParts.js";
 
 /** Returns no metrics while the state is loading, because their low values would suggest that data was lost. */

@@ -1,10 +1,9 @@
 import { equalBytes, noBytes } from "../../../lib/bytes.js";
 import { AccessMethods, type mprpc } from "../../../proto/index.js";
 import { endOfKeys, isBeforeEnd, type Range } from "../../../proto/keyValue.js";
-import type { MprpcController } from "../../../rpc/mprpcController.js";
 import { encodeMessage } from "../../../rpc/byteWriter.js";
+import type { MprpcController } from "../../../rpc/mprpcController.js";
 import { createSecretId } from "../../requests/passwords.js";
-import { applyAccessChange, type ChangeRequest } from "../native/accessChange.js";
 import {
   encodeDocument,
   getRangeGrants,
@@ -15,11 +14,12 @@ import {
   type UserEntry,
 } from "../../state/users/accessDocument.js";
 import { Users } from "../../state/users/users.js";
+import { applyAccessChange, type ChangeRequest } from "../native/accessChange.js";
+import type { Tokens } from "./authTokens.js";
 import type { Backend } from "./backend.js";
 import { etcdError, unsupported } from "./etcdErrors.js";
 import { authpb, type etcdserverpb as pb } from "./gen/messages.js";
 import { Auth } from "./gen/services.js";
-import type { Tokens } from "./authTokens.js";
 
 type Change = mprpc.access.v1.ChangeRequest.$Properties;
 type Document = AccessDocument & { readonly revision: number };

@@ -1,4 +1,5 @@
 /** Conversions between etcd's types and the store's. */
+
 import { randomBytes } from "node:crypto";
 import { equalBytes, noBytes } from "../../../lib/bytes.js";
 import { endOfKeys, type Range, type ReadRequest } from "../../../proto/keyValue.js";

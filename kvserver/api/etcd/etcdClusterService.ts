@@ -1,8 +1,8 @@
+import { hasLeader } from "../../../cluster/replica/linearizableReads.js";
 import { parseAddress } from "../../../lib/address.js";
 import { performance, sleep } from "../../../lib/timers.js";
 import { ClusterMethods, mprpc } from "../../../proto/index.js";
 import type { MprpcController } from "../../../rpc/mprpcController.js";
-import { hasLeader } from "../../../cluster/replica/linearizableReads.js";
 import type { Backend } from "./backend.js";
 import { toMemberId } from "./convert.js";
 import { etcdError } from "./etcdErrors.js";

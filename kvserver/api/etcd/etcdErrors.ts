@@ -1,12 +1,13 @@
 /** etcd's errors. Clients match on the message text, so it must be identical to etcd's. */
+
 import {
   RequestError,
   type RequestCallback,
   type RequestErrorReason,
 } from "../../../cluster/requestError.js";
 import { Outcome } from "../../../proto/keyValue.js";
-import { RpcError, RpcStatus, statusName, withoutStack } from "../../../rpc/status.js";
 import type { MprpcController } from "../../../rpc/mprpcController.js";
+import { RpcError, RpcStatus, statusName, withoutStack } from "../../../rpc/status.js";
 import { type StoreReply } from "../../store.js";
 
 const errors = {

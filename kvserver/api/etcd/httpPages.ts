@@ -1,10 +1,11 @@
 /** etcd's HTTP endpoints besides the JSON gateway: its version, health checks and metrics. */
+
 import { authenticateBasic, requireFullStatus } from "../../../cluster/admin/http/httpAuth.js";
 import { getErrorMessage } from "../../../lib/errors.js";
 import { none } from "../../../proto/keyValueParts.js";
 import { findMember } from "../../../raft/core/index.js";
-import { HttpError } from "../../../rpc/http/httpError.js";
 import type { HttpPage } from "../../../rpc/grpc/index.js";
+import { HttpError } from "../../../rpc/http/httpError.js";
 import type { MprpcController } from "../../../rpc/mprpcController.js";
 import { etcdClusterVersion, etcdVersion, type Backend } from "./backend.js";
 import { toReadRequest } from "./convert.js";

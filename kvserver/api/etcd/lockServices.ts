@@ -1,4 +1,6 @@
 /** etcd's `Lock` and `Election` services, which run a `WaitQueue` over this node's store. */
+
+import { WaitQueue, type QueueEntries, type QueueStore } from "../../../clerk/locks/waitQueue.js";
 import { RequestError } from "../../../cluster/requestError.js";
 import { noBytes } from "../../../lib/bytes.js";
 import {
@@ -11,11 +13,10 @@ import {
 } from "../../../proto/keyValue.js";
 import { decodeEntries, writeResultEntry, type Init } from "../../../proto/keyValueCodecs.js";
 import { createRead } from "../../../proto/keyValueParts.js";
-import { WaitQueue, type QueueEntries, type QueueStore } from "../../../clerk/locks/waitQueue.js";
 import { tag } from "../../../rpc/handCodec.js";
+import { MprpcController } from "../../../rpc/mprpcController.js";
 import type { StreamSource } from "../../../rpc/service.js";
 import { RpcError, RpcStatus } from "../../../rpc/status.js";
-import { MprpcController } from "../../../rpc/mprpcController.js";
 import { type StoreReply } from "../../store.js";
 import {
   awaitEvent,

@@ -1,7 +1,8 @@
 /** Who may call each method of the etcd API, and whether the call needs a quorum. */
+
 import type { MethodDescriptor } from "../../../rpc/service.js";
-import type { Authorization } from "../../store.js";
 import type { User } from "../../state/users/users.js";
+import type { Authorization } from "../../store.js";
 import { etcdserverpb as pb } from "./gen/messages.js";
 import type * as services from "./gen/services.js";
 

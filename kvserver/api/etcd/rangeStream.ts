@@ -1,10 +1,10 @@
 import { MiB } from "../../../lib/bytes.js";
 import { OperationKind, SortBy, type RangeRead } from "../../../proto/keyValue.js";
+import type { ByteWriter } from "../../../rpc/byteWriter.js";
 import { tag } from "../../../rpc/handCodec.js";
+import type { MprpcController } from "../../../rpc/mprpcController.js";
 import type { StreamOutput, StreamSource } from "../../../rpc/service.js";
 import { RpcError, RpcStatus } from "../../../rpc/status.js";
-import type { MprpcController } from "../../../rpc/mprpcController.js";
-import type { ByteWriter } from "../../../rpc/byteWriter.js";
 import type { EncodedResult, ResultOptions, StoreReply } from "../../store.js";
 import type { Backend } from "./backend.js";
 import { toReadRequest } from "./convert.js";

@@ -1,4 +1,5 @@
 /** Validates `KV` requests as etcd does, with the same errors in the same order, and translates them. */
+
 import { noBytes, toLatin1 } from "../../../lib/bytes.js";
 import {
   OperationKind,

@@ -1,4 +1,5 @@
 /** Encodes responses around the store's results, which are already in etcd's format and are not copied. */
+
 import { varintFieldBytes } from "../../../lib/varint.js";
 import {
   OperationKind,
@@ -7,8 +8,8 @@ import {
   type Txn,
 } from "../../../proto/keyValue.js";
 import { noEntry, none } from "../../../proto/keyValueParts.js";
-import { tag } from "../../../rpc/handCodec.js";
 import type { ByteWriter } from "../../../rpc/byteWriter.js";
+import { tag } from "../../../rpc/handCodec.js";
 import type { EncodedResult, EntryFormat } from "../../store.js";
 import type { EventFormat } from "../../watch/events.js";
 import { toLeaseNumber } from "./convert.js";

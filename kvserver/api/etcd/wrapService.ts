@@ -1,3 +1,5 @@
+import type { ByteWriter } from "../../../rpc/byteWriter.js";
+import type { MprpcController } from "../../../rpc/mprpcController.js";
 import type {
   MethodDescriptor,
   RpcService,
@@ -5,8 +7,6 @@ import type {
   StreamSource,
 } from "../../../rpc/service.js";
 import type { RpcError } from "../../../rpc/status.js";
-import type { MprpcController } from "../../../rpc/mprpcController.js";
-import type { ByteWriter } from "../../../rpc/byteWriter.js";
 import { CallbackOutput, toStreamSource } from "../../../rpc/streamSource.js";
 import { maxRequestBytesInFlight } from "../../requests/serviceParts.js";
 import type { Store } from "../../store.js";

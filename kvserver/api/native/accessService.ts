@@ -3,16 +3,16 @@ import { requireAdmin } from "../../../cluster/replica/replicaParts.js";
 import { preconditionError, toPromise } from "../../../cluster/requestError.js";
 import { Access, type mprpc } from "../../../proto/index.js";
 import { describeReservedGrants, Outcome } from "../../../proto/keyValue.js";
-import { RpcError, RpcStatus } from "../../../rpc/status.js";
-import type { MprpcController } from "../../../rpc/mprpcController.js";
-import { encodeAccess } from "../../state/log/entries.js";
 import { nativeVersion } from "../../../raft/core/index.js";
+import type { MprpcController } from "../../../rpc/mprpcController.js";
+import { RpcError, RpcStatus } from "../../../rpc/status.js";
 import type { ServiceParts } from "../../requests/serviceParts.js";
+import { encodeAccess } from "../../state/log/entries.js";
 import { unpackOutcome, type PackedOutcome } from "../../state/packedOutcome.js";
-import { applyAccessChange, type ChangeRequest } from "./accessChange.js";
 import { decodeDocument, getRangeGrants, type Secret } from "../../state/users/accessDocument.js";
-import { Users } from "../../state/users/users.js";
 import { unverifiedLogin } from "../../state/users/clients.js";
+import { Users } from "../../state/users/users.js";
+import { applyAccessChange, type ChangeRequest } from "./accessChange.js";
 
 type Parts = Pick<
   ServiceParts,

@@ -4,6 +4,7 @@
  * TypeScript leaders append ` session <first unfinished> <log time>`, which C++ nodes ignore. An op without a log time
  * was therefore written by a C++ leader.
  */
+
 import { toLatin1 } from "../../../lib/bytes.js";
 import type { OpName } from "../../../proto/operations.js";
 import { archiveFirstByte, ArchiveError, ArchiveReader, ArchiveWriter } from "./boostArchive.js";

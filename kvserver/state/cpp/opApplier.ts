@@ -2,8 +2,8 @@ import { Outcome } from "../../../proto/keyValue.js";
 import type { Write } from "../../../proto/operations.js";
 import { packOutcome, type PackedOutcome } from "../packedOutcome.js";
 import type { Sessions } from "../sessions.js";
-import { decodeBoostOp, type Op } from "./boostOp.js";
 import { ArchiveError } from "./boostArchive.js";
+import { decodeBoostOp, type Op } from "./boostOp.js";
 
 /** The outcome recorded for a Get. Its revision is a placeholder. */
 const executed = packOutcome(Outcome.ok, 1);

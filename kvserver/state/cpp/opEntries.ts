@@ -3,14 +3,15 @@
  * C++ nodes apply with the same result. They track only the last RequestId per ClientId, and skip any write whose
  * RequestId is not greater.
  */
+
+import { RequestError } from "../../../cluster/requestError.js";
 import { noBytes } from "../../../lib/bytes.js";
 import { OperationKind, type Txn, type WriteRequest } from "../../../proto/keyValue.js";
 import { createOperation } from "../../../proto/writeRequestCodec.js";
 import { SessionAction } from "../log/entries.js";
 import { isPlainWrite } from "../log/operationRules.js";
-import { RequestError } from "../../../cluster/requestError.js";
-import { encodeBoostOp, type Op } from "./boostOp.js";
 import { ArchiveError } from "./boostArchive.js";
+import { encodeBoostOp, type Op } from "./boostOp.js";
 
 /** What such a log may contain. The rules are less strict while a migrated cluster waits for its new version. */
 export interface OpRules {

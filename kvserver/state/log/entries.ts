@@ -10,6 +10,7 @@
  *
  * Numbers are little-endian.
  */
+
 import { getU48, headBytes, putU48, withHead } from "../../../cluster/commandHead.js";
 import { getU32, noBytes, putU32 } from "../../../lib/bytes.js";
 import type { WriteRequest } from "../../../proto/keyValue.js";

@@ -1,7 +1,7 @@
+import { noBytes } from "../../../lib/bytes.js";
 import { DocumentCodec, type mprpc } from "../../../proto/index.js";
 import { isPrefixRange, prefixRange } from "../../../proto/keyValue.js";
 import { encodeMessage } from "../../../rpc/byteWriter.js";
-import { noBytes } from "../../../lib/bytes.js";
 
 /** See proto/access.proto. */
 export type AccessDocument = Omit<mprpc.access.v1.Document, "revision">;

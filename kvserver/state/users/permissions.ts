@@ -2,6 +2,7 @@
  * Permission checks for requests. Each returns the first missing permission, or null. A range must be permitted in
  * full: results are never filtered.
  */
+
 import { equalBytes, noBytes, toHex } from "../../../lib/bytes.js";
 import { quoteKey } from "../../../lib/escape.js";
 import {

@@ -1,7 +1,7 @@
 import type { Caller } from "../../../cluster/accessPolicy.js";
+import { RequestError, type RequestErrorReason } from "../../../cluster/requestError.js";
 import { noBytes } from "../../../lib/bytes.js";
 import { prefixRange } from "../../../proto/keyValue.js";
-import { RequestError, type RequestErrorReason } from "../../../cluster/requestError.js";
 import {
   getRangeGrants,
   type AccessDocument,

@@ -1,7 +1,7 @@
 import type { Forecasts, Overview, TimelineResponse } from "../../../cluster/admin/apiTypes.js";
+import { type Live, usePolled } from "../api.js";
 import { Card } from "../card.js";
 import { clockTime, span } from "../format.js";
-import { type Live, usePolled } from "../api.js";
 import { Connectivity } from "./connectivity.js";
 import { Load } from "./load.js";
 import { Nodes } from "./nodes.js";

@@ -6,9 +6,9 @@ import type {
   Series,
   TimelineEvent,
 } from "../../../cluster/admin/apiTypes.js";
+import { usePolled } from "../api.js";
 import { Card } from "../card.js";
 import { clockTime, count, latency } from "../format.js";
-import { usePolled } from "../api.js";
 import { Graph } from "./graph.js";
 
 const pollMs = 5000;

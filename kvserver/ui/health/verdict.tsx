@@ -1,8 +1,8 @@
-import { withDocsHint } from "../../../lib/findings.js";
 import type { ComponentChildren } from "preact";
 import type { Finding, Overview, Severity } from "../../../cluster/admin/apiTypes.js";
-import { clockTime } from "../format.js";
+import { withDocsHint } from "../../../lib/findings.js";
 import type { Live } from "../api.js";
+import { clockTime } from "../format.js";
 import { Icon, severityNames } from "../icon.js";
 
 export function Verdict({ live }: { readonly live: Live }) {

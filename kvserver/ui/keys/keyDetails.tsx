@@ -1,9 +1,9 @@
 import { useMemo, useState } from "preact/hooks";
 import { maxListed, type KeyVersion, type KeyView } from "../../api/admin/storeApiTypes.js";
-import { bytes, count, span } from "../format.js";
 import { usePolled } from "../api.js";
-import { formatJson } from "./json.js";
+import { bytes, count, span } from "../format.js";
 import { Problem } from "../problem.js";
+import { formatJson } from "./json.js";
 
 const pollMs = 2000;
 

@@ -4,14 +4,14 @@ import {
   type KeyPage,
   type NamedPrefix,
 } from "../../api/admin/storeApiTypes.js";
-import { bytes, counted } from "../format.js";
 import { usePolled } from "../api.js";
+import { bytes, counted } from "../format.js";
 import { Icon } from "../icon.js";
+import { Problem } from "../problem.js";
 import { linkTo } from "../route.js";
 import { KeyDetails } from "./keyDetails.js";
 import { Search } from "./search.js";
 import { useSizes } from "./sizes.js";
-import { Problem } from "../problem.js";
 
 const pollMs = 5000;
 

@@ -4,11 +4,11 @@ import {
   type LeaseView,
   type LockHolder,
 } from "../../api/admin/storeApiTypes.js";
+import { usePolled } from "../api.js";
 import { Card } from "../card.js";
 import { count, span } from "../format.js";
-import { usePolled } from "../api.js";
-import { Table } from "../table.js";
 import { Problem } from "../problem.js";
+import { Table } from "../table.js";
 
 const pollMs = 2000;
 

@@ -1,7 +1,8 @@
 /** Encodes the records of one write. A batch goes to a single segment and needs a single fsync. */
-import type { LogEntry, HardState } from "../../core/types.js";
+
 import { MiB, putU32, putU64 } from "../../../lib/bytes.js";
 import { crc32 } from "../../../lib/crc32.js";
+import type { LogEntry, HardState } from "../../core/types.js";
 import {
   aligned,
   entriesHeaderBytes,

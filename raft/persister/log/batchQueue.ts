@@ -2,6 +2,7 @@
  * Splits saved records into batches and assigns them to segments. `Batch` encodes the records, and `GroupCommit`
  * dequeues and writes the batches.
  */
+
 import type { CommitHint, LogEntry, HardState } from "../../core/types.js";
 import { Batch, BufferPool } from "./batch.js";
 import {

@@ -4,16 +4,17 @@
  *
  *     add -> request -> (end of tick) -> write -> sync -> check the directory -> callbacks -> next
  */
+
 import { MiB } from "../../../lib/bytes.js";
 import type { DirectoryGuard } from "../../../lib/files/directoryGuard.js";
-import { Histogram } from "../../../lib/histogram.js";
-import type { CommitHint } from "../../core/types.js";
-import type { Batch } from "./batch.js";
-import type { FailureLatch } from "../failureLatch.js";
-import type { BatchQueue } from "./batchQueue.js";
-import type { SegmentFiles } from "./segmentFiles.js";
 import { StorageError } from "../../../lib/files/storageError.js";
 import { dataSync, type StorageFile } from "../../../lib/files/storageFs.js";
+import { Histogram } from "../../../lib/histogram.js";
+import type { CommitHint } from "../../core/types.js";
+import type { FailureLatch } from "../failureLatch.js";
+import type { Batch } from "./batch.js";
+import type { BatchQueue } from "./batchQueue.js";
+import type { SegmentFiles } from "./segmentFiles.js";
 import type { SyncPolicy } from "./syncPolicy.js";
 
 export interface GroupCommitEnvironment {

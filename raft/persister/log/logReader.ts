@@ -1,5 +1,12 @@
 /** Reads the entire WAL of a data directory and detects corruption, without modifying any file. */
+
 import { noBytes } from "../../../lib/bytes.js";
+import {
+  corruptionAdvice,
+  corruptionError,
+  StorageError,
+} from "../../../lib/files/storageError.js";
+import { type StorageFs, withFile } from "../../../lib/files/storageFs.js";
 import { LogReplay } from "./logReplay.js";
 import {
   checkSegmentHeader,
@@ -10,12 +17,6 @@ import {
   segmentSequence,
 } from "./segment.js";
 import { type ScanResult, scanSegment } from "./segmentScan.js";
-import {
-  corruptionAdvice,
-  corruptionError,
-  StorageError,
-} from "../../../lib/files/storageError.js";
-import { type StorageFs, withFile } from "../../../lib/files/storageFs.js";
 
 export interface LogReaderOptions {
   readonly maxRecordBytes: number;

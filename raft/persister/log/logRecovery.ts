@@ -1,4 +1,5 @@
 /** WAL recovery at startup: reads the log, truncates a torn final write, and syncs the rest. */
+
 import { basename, dirname } from "node:path";
 import { dataSync, replaceFile, type StorageFs, withFile } from "../../../lib/files/storageFs.js";
 import type { LogPosition } from "./batchQueue.js";

@@ -1,7 +1,9 @@
 /** Rebuilds the log from WAL records, checking that each record is consistent with its predecessors. */
-import type { EvictedEntries, LogEntry, HardState } from "../../core/types.js";
+
 import { getU32, getU64, noBytes } from "../../../lib/bytes.js";
 import { Fifo } from "../../../lib/fifo.js";
+import { corruptionError, StorageError } from "../../../lib/files/storageError.js";
+import type { EvictedEntries, LogEntry, HardState } from "../../core/types.js";
 import { LogIndex } from "./logIndex.js";
 import {
   decodeEntries,
@@ -16,7 +18,6 @@ import {
   RecordType,
   startPayloadBytes,
 } from "./record.js";
-import { corruptionError, StorageError } from "../../../lib/files/storageError.js";
 
 /** A contiguous log, of which only the newest entries may be in memory. */
 export interface ReplayedLog {

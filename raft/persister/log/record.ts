@@ -13,9 +13,10 @@
  *
  * `Batch` encodes records, and `readRecord` decodes them.
  */
-import type { HardState, LogEntry } from "../../core/types.js";
+
 import { getU32, getU64, putU32, putU64 } from "../../../lib/bytes.js";
 import { crc32 } from "../../../lib/crc32.js";
+import type { HardState, LogEntry } from "../../core/types.js";
 import type { SegmentIdentity } from "./segment.js";
 
 export const recordHeaderBytes = 24;

@@ -2,11 +2,12 @@
  * The format of a WAL segment: its file name, header, sync mark, and the identity that seeds all of its checksums. See
  * docs/reference/storage.md for the layout.
  */
+
 import { getU32, getU64, MiB, putU32, putU64 } from "../../../lib/bytes.js";
 import { crc32 } from "../../../lib/crc32.js";
-import type { CommitHint } from "../../core/types.js";
-import { corruptionError, StorageError } from "../../../lib/files/storageError.js";
 import { checkFileFormat, finishHeader, parseFileFormat } from "../../../lib/files/fileFormat.js";
+import { corruptionError, StorageError } from "../../../lib/files/storageError.js";
+import type { CommitHint } from "../../core/types.js";
 import { storageIdBytes } from "../storageIdentity.js";
 
 /** Combined size of the header and the sync mark. Records start at this offset. */

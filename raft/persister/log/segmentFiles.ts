@@ -3,7 +3,16 @@
  * update metadata; this is 1.3 times as fast as syncing a growing or sparse file. With large batches, zero-filling
  * costs more than it saves because it doubles the write volume, so a sparse file is created instead.
  */
+
 import { join } from "node:path";
+import { corruptionError, StorageError } from "../../../lib/files/storageError.js";
+import {
+  dataSync,
+  type StorageFile,
+  type StorageFs,
+  temporarySuffix,
+  withFile,
+} from "../../../lib/files/storageFs.js";
 import { allocateBytes } from "../../../lib/freshBytes.js";
 import type { LogEntry } from "../../core/types.js";
 import type { Extent } from "./logIndex.js";
@@ -17,14 +26,6 @@ import {
   segmentMarkAt,
   segmentName,
 } from "./segment.js";
-import { corruptionError, StorageError } from "../../../lib/files/storageError.js";
-import {
-  dataSync,
-  type StorageFile,
-  type StorageFs,
-  temporarySuffix,
-  withFile,
-} from "../../../lib/files/storageFs.js";
 
 /** Zeros are written and synced in chunks of this size, which bounds the delay for concurrent WAL fsyncs. */
 const zeros = new Uint8Array(512 * 1024);

@@ -8,6 +8,7 @@
  * before `end`, they belong to the torn batch. Otherwise they belong to a later batch, which proves that the bytes at
  * `end` had been synced and are corrupt.
  */
+
 import { findContentEnd } from "../../../lib/bytes.js";
 import { readRecord, recordAlignment, type RecordView } from "./record.js";
 import { type SegmentIdentity, segmentHeaderBytes } from "./segment.js";

@@ -6,13 +6,14 @@
  * The state is stored contiguously, so that ranges of it can be sent without copying and each block
  * can be verified independently. See docs/reference/storage.md for all fields.
  */
-import type { SnapshotMeta } from "../../core/types.js";
-import { clusterIdBytes, firstVersion } from "../../core/clusterVersions.js";
-import { decodeMembers, encodeMembers } from "../../core/members.js";
+
 import { getU32, getU64, noBytes, putU32, putU64 } from "../../../lib/bytes.js";
 import { crc32 } from "../../../lib/crc32.js";
-import { corruptionError, StorageError } from "../../../lib/files/storageError.js";
 import { checkFileFormat, finishHeader, parseFileFormat } from "../../../lib/files/fileFormat.js";
+import { corruptionError, StorageError } from "../../../lib/files/storageError.js";
+import { clusterIdBytes, firstVersion } from "../../core/clusterVersions.js";
+import { decodeMembers, encodeMembers } from "../../core/members.js";
+import type { SnapshotMeta } from "../../core/types.js";
 import { storageIdBytes } from "../storageIdentity.js";
 
 export const snapshotHeaderBytes = 64;

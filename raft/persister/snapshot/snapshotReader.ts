@@ -1,10 +1,13 @@
 /** Reads a snapshot file, and verifies every block before returning it. */
-import type { SnapshotMeta } from "../../core/types.js";
+
 import { getU32, noBytes } from "../../../lib/bytes.js";
 import { crc32 } from "../../../lib/crc32.js";
-import type { SnapshotReader } from "../persister.js";
-import { readAhead } from "../../../lib/readAhead.js";
 import { getHeaderChecksum } from "../../../lib/files/fileFormat.js";
+import { corruptionError, StorageError } from "../../../lib/files/storageError.js";
+import { readPart, type StorageFile, type StorageFs } from "../../../lib/files/storageFs.js";
+import { readAhead } from "../../../lib/readAhead.js";
+import type { SnapshotMeta } from "../../core/types.js";
+import type { SnapshotReader } from "../persister.js";
 import {
   blockCount,
   checkSnapshotHeader,
@@ -15,8 +18,6 @@ import {
   snapshotHeaderBytes,
   snapshotTrailerBytes,
 } from "./snapshotFormat.js";
-import { corruptionError, StorageError } from "../../../lib/files/storageError.js";
-import { readPart, type StorageFile, type StorageFs } from "../../../lib/files/storageFs.js";
 
 /** Bytes verified per event-loop iteration (under 1 ms of work). */
 const verifyBytes = 16 * snapshotBlockBytes;

@@ -3,11 +3,12 @@
  *
  *     x.local.tmp -> fsync -> rename -> fsync directory -> verify -> delete older snapshot
  */
+
 import { join } from "node:path";
-import type { LogEntry, SnapshotMeta } from "../../core/types.js";
-import type { FailureLatch } from "../failureLatch.js";
 import { StorageError } from "../../../lib/files/storageError.js";
 import { type StorageFs, temporarySuffix } from "../../../lib/files/storageFs.js";
+import type { LogEntry, SnapshotMeta } from "../../core/types.js";
+import type { FailureLatch } from "../failureLatch.js";
 import type { SnapshotKind, SnapshotReader, SnapshotWriter } from "../persister.js";
 import { snapshotName, parseSnapshotName } from "./snapshotFormat.js";
 import { FileSnapshotReader } from "./snapshotReader.js";

@@ -2,12 +2,12 @@ import { createServer, type Server } from "node:http";
 import { promisify } from "node:util";
 import session, { Cookie, type SessionData } from "express-session";
 import { afterAll, beforeAll, expect, test, vi } from "vitest";
-import { getInternals } from "../../../clerk/clerk.js";
 import { ClerkStore } from "../../../clerk/adapters/expressSession.js";
+import { getInternals } from "../../../clerk/clerk.js";
 import { startTestCluster, type TestCluster } from "../../../embed/testing/index.js";
 import { eventually } from "../../support/eventually.js";
-import { putMany } from "./support.js";
 import { listenOnLoopback } from "../../support/listen.js";
+import { putMany } from "./support.js";
 
 declare module "express-session" {
   interface SessionData {

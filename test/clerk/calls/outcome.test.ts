@@ -1,9 +1,9 @@
 import { describe, expect, it } from "vitest";
 import { RequestError, type RequestErrorReason } from "../../../cluster/requestError.js";
-import { RpcStatus } from "../../../rpc/status.js";
 import { tooLarge } from "../../../rpc/frames/framing.js";
-import { getFailure, knownHarness, openedHarness } from "../harness.js";
+import { RpcStatus } from "../../../rpc/status.js";
 import { settled } from "../../support/virtualClock.js";
+import { getFailure, knownHarness, openedHarness } from "../harness.js";
 
 describe("mayHaveHappened", () => {
   it("is false when no node could be reached", async () => {

@@ -1,4 +1,5 @@
 /** What waits for a Clerk's earlier writes: reads of their keys, and `close`. */
+
 import { describe, expect, it } from "vitest";
 import type { Clerk } from "../../../clerk/index.js";
 import { settled } from "../../support/virtualClock.js";

@@ -2,8 +2,8 @@ import { describe, expect, it } from "vitest";
 import { v1ClientId } from "../../../clerk/cpp/v1Stub.js";
 import { RpcStatus } from "../../../rpc/status.js";
 import { replyAsLeader } from "../../support/fakeNode.js";
-import { getFailure, harness, knownHarness, openedHarness } from "../harness.js";
 import { settled } from "../../support/virtualClock.js";
+import { getFailure, harness, knownHarness, openedHarness } from "../harness.js";
 
 describe("opening a session", () => {
   it("happens once, on the first write, with a random 16-byte id", async () => {

@@ -1,7 +1,7 @@
 import { describe, expect, it } from "vitest";
 import type { FakeNode, FakeRequest } from "../../support/fakeNode.js";
-import { getFailure, harness, knownHarness, openedHarness, type Harness } from "../harness.js";
 import { settled } from "../../support/virtualClock.js";
+import { getFailure, harness, knownHarness, openedHarness, type Harness } from "../harness.js";
 
 /** These tests simulate a hung leader: its connections stay open, but it sends nothing. */
 

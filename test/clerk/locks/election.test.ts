@@ -1,7 +1,7 @@
 import { describe, expect, it } from "vitest";
 import type { Leadership } from "../../../clerk/index.js";
-import { advanceUntil, getFailure } from "../harness.js";
 import { FakeCluster, type Client } from "../fakeCluster.js";
+import { advanceUntil, getFailure } from "../harness.js";
 
 describe("an election", () => {
   it("is won by one candidate at a time, and the winner is visible to all", async () => {

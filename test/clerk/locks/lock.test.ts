@@ -1,8 +1,8 @@
 import { beforeEach, describe, expect, it, vi } from "vitest";
-import { createClusterId } from "../../../lib/clusterId.js";
 import type { Lock } from "../../../clerk/index.js";
-import { getFailure } from "../harness.js";
+import { createClusterId } from "../../../lib/clusterId.js";
 import { threeForOneLock, FakeCluster, type Client } from "../fakeCluster.js";
+import { getFailure } from "../harness.js";
 
 let cluster: FakeCluster;
 beforeEach(() => void (cluster = new FakeCluster()));

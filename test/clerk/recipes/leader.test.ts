@@ -1,9 +1,9 @@
+import { once } from "node:events";
 import { expect, test } from "vitest";
 import { whileLeader, type Leader } from "../../../clerk/recipes/index.js";
 import { eventually } from "../../support/eventually.js";
-import { collectErrors, connectFragile, fillStore, smallQuota, startCluster } from "./support.js";
-import { once } from "node:events";
 import { collectGarbage } from "../../support/memory.js";
+import { collectErrors, connectFragile, fillStore, smallQuota, startCluster } from "./support.js";
 
 test("a leader that is cut off is aborted before the next starts, is fenced, and campaigns again", async () => {
   const cluster = await startCluster();

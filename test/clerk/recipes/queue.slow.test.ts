@@ -1,19 +1,19 @@
+import { once } from "node:events";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { z } from "zod";
+import { Calls } from "../../../clerk/calls/calls.js";
 import { getInternals, type Clerk } from "../../../clerk/clerk.js";
 import { ClerkError } from "../../../clerk/clerkError.js";
 import { Namespace } from "../../../clerk/namespace.js";
 import { RaftServerRpcUtil } from "../../../clerk/raftServerRpcUtil.js";
 import { cron, listQueues, Queue, type Job } from "../../../clerk/recipes/index.js";
+import { startNode } from "../../../embed/index.js";
 import { OperationKind, type KvReply } from "../../../proto/keyValue.js";
 import { eventually } from "../../support/eventually.js";
 import { mprpcScript } from "../../support/processCluster.js";
 import { execute } from "../../support/subprocess.js";
 import { tempDir } from "../../support/tempDir.js";
 import { collectErrors, connectFragile, ManualClock, startCluster } from "./support.js";
-import { Calls } from "../../../clerk/calls/calls.js";
-import { startNode } from "../../../embed/index.js";
-import { once } from "node:events";
 
 async function waitForCounts(queue: Pick<Queue, "counts">, expected: object = {}): Promise<void> {
   const wanted = Object.entries({ waiting: 0, delayed: 0, active: 0, dead: 0, ...expected });

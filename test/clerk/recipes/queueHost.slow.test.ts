@@ -1,4 +1,5 @@
 /** Jobs that harm their process. The node must not share their thread, so these tests use `startNode`. */
+
 import { expect, test } from "vitest";
 import { runProgram } from "../../embed/instances.js";
 import { tempDir } from "../../support/tempDir.js";

@@ -1,18 +1,18 @@
 /** Tests the read-only commands `list`, `dump` and `verify`. */
-import fc from "fast-check";
-import { latin1Bytes } from "../../support/bytes.js";
+
 import { readdir, readFile, rm, stat, writeFile } from "node:fs/promises";
 import path from "node:path";
+import fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { encodeAccess } from "../../../kvserver/state/log/entries.js";
+import { putU32 } from "../../../lib/bytes.js";
+import { crc32 } from "../../../lib/crc32.js";
+import { getErrorCode } from "../../../lib/errors.js";
 import { escapeBytes } from "../../../lib/escape.js";
 import { lockDirectory } from "../../../lib/files/dirLock.js";
+import { fileFormat } from "../../../lib/files/fileFormat.js";
 import { nodeFs } from "../../../lib/files/nodeFs.js";
-import { getErrorCode } from "../../../lib/errors.js";
 import { WalPersister } from "../../../raft/persister/walPersister.js";
-import { MemoryDisk } from "../../support/memoryDisk.js";
-import { directory, flip, readRecords, segmentPath } from "../../raft/persister/support.js";
-
 import {
   createSampleStore,
   parseFields,
@@ -21,10 +21,10 @@ import {
   Store,
   unescape,
 } from "../../cluster/backup/support.js";
+import { directory, flip, readRecords, segmentPath } from "../../raft/persister/support.js";
+import { latin1Bytes } from "../../support/bytes.js";
+import { MemoryDisk } from "../../support/memoryDisk.js";
 import { tempDir } from "../../support/tempDir.js";
-import { putU32 } from "../../../lib/bytes.js";
-import { crc32 } from "../../../lib/crc32.js";
-import { fileFormat } from "../../../lib/files/fileFormat.js";
 
 const snapshotFile = `${directory}/snapshot-3-3`;
 

@@ -1,22 +1,23 @@
 /** Runs `mprpc-raft data recover`, which creates a new cluster after a permanent loss of quorum. */
+
 import { cp, readdir, rename, truncate } from "node:fs/promises";
-import { bytes } from "../../support/bytes.js";
 import path from "node:path";
 import { beforeAll, describe, expect, test } from "vitest";
+import { nodeFs } from "../../../lib/files/nodeFs.js";
 import { KeyValueMethods } from "../../../proto/index.js";
 import { OperationKind, Outcome, type KvEntry } from "../../../proto/keyValue.js";
 import { watchMethod } from "../../../proto/keyValueCodecs.js";
 import { EntryType } from "../../../raft/core/clusterVersions.js";
 import { encodeMembers, firstMembers } from "../../../raft/core/members.js";
-import { nodeFs } from "../../../lib/files/nodeFs.js";
 import { WalPersister } from "../../../raft/persister/walPersister.js";
 import { callServerStream } from "../../../rpc/messageStream.js";
-import type { CommandResult } from "../../support/terminal.js";
-import { eventually } from "../../support/eventually.js";
-import { save } from "../../raft/persister/support.js";
 import { run } from "../../cluster/backup/support.js";
+import { save } from "../../raft/persister/support.js";
+import { bytes } from "../../support/bytes.js";
+import { eventually } from "../../support/eventually.js";
 import { startNodes } from "../../support/fixtures.js";
 import { shareTempDir } from "../../support/tempDir.js";
+import type { CommandResult } from "../../support/terminal.js";
 
 const recover = (args: readonly string[], answers: string[] = []): Promise<CommandResult> =>
   run(null, ["recover", ...args], { fs: nodeFs, answers });

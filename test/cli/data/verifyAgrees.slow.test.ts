@@ -1,11 +1,12 @@
 /** Checks that `verify` and node startup agree on every kind of corruption. */
+
 import { expect, test } from "vitest";
 import { StorageError } from "../../../lib/files/storageError.js";
 import { WalPersister } from "../../../raft/persister/walPersister.js";
-import { corruptions } from "../../raft/persister/proof/corruptions.js";
-import { type Files, MemoryDisk } from "../../support/memoryDisk.js";
-import { directory } from "../../raft/persister/support.js";
 import { run, Store } from "../../cluster/backup/support.js";
+import { corruptions } from "../../raft/persister/proof/corruptions.js";
+import { directory } from "../../raft/persister/support.js";
+import { type Files, MemoryDisk } from "../../support/memoryDisk.js";
 
 /** Only every nth corruption is tested. A prime stride covers all bit positions. */
 const stride = 907;

@@ -1,9 +1,9 @@
 import assert from "node:assert/strict";
 import { describe, expect, test } from "vitest";
+import { parseCommandLine } from "../../../cli/commandLine.js";
 import type { RunArguments } from "../../../cli/server/runNode.js";
 import { command, nodeArguments, runArguments } from "../../../cli/server/serverCommand.js";
 import { runInTerminal } from "../../support/terminal.js";
-import { parseCommandLine } from "../../../cli/commandLine.js";
 
 function run(line: string, environment: Record<string, string> = {}): RunArguments {
   const parsed = parseCommandLine(command, line.split(" "));

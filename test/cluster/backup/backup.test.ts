@@ -1,27 +1,28 @@
 /** Tests `data export` and `restore`: a restore either restores all exported data or has no effect. */
+
 import { createHash } from "node:crypto";
-import { latin1Bytes } from "../../support/bytes.js";
-import fc from "fast-check";
 import { mkdir, readdir, rm, writeFile } from "node:fs/promises";
 import path from "node:path";
+import fc from "fast-check";
 import { beforeEach, describe, expect, test } from "vitest";
-import { encodeAccess, noRetention } from "../../../kvserver/state/log/entries.js";
 import { command as restore } from "../../../cli/restore.js";
-import { BackupReader } from "../../../cluster/backup/backupReader.js";
 import { BackupError } from "../../../cluster/backup/backupFormat.js";
+import { BackupReader } from "../../../cluster/backup/backupReader.js";
 import { BackupWriter } from "../../../cluster/backup/backupWriter.js";
+import { encodeAccess, noRetention } from "../../../kvserver/state/log/entries.js";
 import { encodeHeader, encodeVersion } from "../../../kvserver/state/snapshotRecords.js";
 import { restoreState } from "../../../kvserver/state/stateRestore.js";
 import { crc32 } from "../../../lib/crc32.js";
-import { firstVersion } from "../../../raft/core/clusterVersions.js";
 import { nodeFs } from "../../../lib/files/nodeFs.js";
+import { firstVersion } from "../../../raft/core/clusterVersions.js";
 import { WalPersister } from "../../../raft/persister/walPersister.js";
-import { MemoryDisk } from "../../support/memoryDisk.js";
 import { directory, flip, readSnapshot } from "../../raft/persister/support.js";
-import { runInTerminal, type CommandResult } from "../../support/terminal.js";
-import { createSampleStore, type CommandOverrides, run, Store } from "./support.js";
-import { getSampleSize } from "../../support/thorough.js";
+import { latin1Bytes } from "../../support/bytes.js";
+import { MemoryDisk } from "../../support/memoryDisk.js";
 import { tempDir } from "../../support/tempDir.js";
+import { runInTerminal, type CommandResult } from "../../support/terminal.js";
+import { getSampleSize } from "../../support/thorough.js";
+import { createSampleStore, type CommandOverrides, run, Store } from "./support.js";
 
 const file = "/backups/b";
 const hex = (part: Uint8Array): string => Buffer.from(part).toString("hex");

@@ -1,13 +1,13 @@
 import { readdir, rm, writeFile } from "node:fs/promises";
 import path from "node:path";
 import { expect, test } from "vitest";
-import { silentLogger } from "../../../lib/logger.js";
 import { BackupSchedule } from "../../../cluster/backup/backupSchedule.js";
 import { kvFormat } from "../../../kvserver/backup/kvFormat.js";
+import { silentLogger } from "../../../lib/logger.js";
+import { TestServer } from "../../kvserver/testServer.js";
+import { open } from "../../raft/persister/support.js";
 import { eventually } from "../../support/eventually.js";
 import { MemoryDisk } from "../../support/memoryDisk.js";
-import { open } from "../../raft/persister/support.js";
-import { TestServer } from "../../kvserver/testServer.js";
 import { tempDir } from "../../support/tempDir.js";
 
 test("a backup created while the clock was years ahead is replaced by the next one", async () => {

@@ -1,18 +1,19 @@
 /** The identity and first revision of a restored or recovered cluster, and how `mprpc-raft data` treats its directory. */
+
 import { readFile, rm, writeFile } from "node:fs/promises";
 import path from "node:path";
 import { describe, expect, test } from "vitest";
-import { noRetention } from "../../../kvserver/state/log/entries.js";
 import { BackupReader } from "../../../cluster/backup/backupReader.js";
 import { writeNewCluster, type NewCluster } from "../../../cluster/backup/newCluster.js";
+import { getMemberFilePath, readMemberFile } from "../../../cluster/identity/memberFile.js";
 import { kvFormat } from "../../../kvserver/backup/kvFormat.js";
+import { noRetention } from "../../../kvserver/state/log/entries.js";
 import { encodeHeader } from "../../../kvserver/state/snapshotRecords.js";
-import { decodeClusterId, EntryType } from "../../../raft/core/clusterVersions.js";
-import { encodeMembers } from "../../../raft/core/members.js";
 import { nodeFs } from "../../../lib/files/nodeFs.js";
 import type { StorageFs } from "../../../lib/files/storageFs.js";
+import { decodeClusterId, EntryType } from "../../../raft/core/clusterVersions.js";
+import { encodeMembers } from "../../../raft/core/members.js";
 import { WalPersister } from "../../../raft/persister/walPersister.js";
-import { getMemberFilePath, readMemberFile } from "../../../cluster/identity/memberFile.js";
 import { save } from "../../raft/persister/support.js";
 import { MemoryDisk } from "../../support/memoryDisk.js";
 import { tempDir } from "../../support/tempDir.js";

@@ -1,4 +1,5 @@
 /** Tests progress output to terminals and log files. */
+
 import { expect, test } from "vitest";
 import { run, Store } from "./support.js";
 

@@ -1,21 +1,21 @@
 import { mkdir } from "node:fs/promises";
-import { latin1Bytes } from "../../support/bytes.js";
 import path from "node:path";
 import { Etcd3 } from "etcd3";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { Clerk } from "../../../clerk/index.js";
 import { command as restore } from "../../../cli/restore.js";
 import { KVDescriptor, WatchDescriptor } from "../../../kvserver/api/etcd/gen/services.js";
-import { Caller } from "../../kvserver/api/etcd/caller.js";
+import { nodeFs } from "../../../lib/files/nodeFs.js";
 import { KeyValueMethods } from "../../../proto/index.js";
 import { OperationKind, Outcome, type KvEntry } from "../../../proto/keyValue.js";
 import { keepAliveMethod, watchMethod } from "../../../proto/keyValueCodecs.js";
-import { nodeFs } from "../../../lib/files/nodeFs.js";
 import { callServerStream } from "../../../rpc/messageStream.js";
-import { run } from "./support.js";
-import { runInTerminal } from "../../support/terminal.js";
+import { Caller } from "../../kvserver/api/etcd/caller.js";
+import { latin1Bytes } from "../../support/bytes.js";
 import { closeAfterTest, startNodes } from "../../support/fixtures.js";
 import type { InProcessCluster } from "../../support/inProcessCluster.js";
+import { runInTerminal } from "../../support/terminal.js";
+import { run } from "./support.js";
 
 /** Returns the cluster's history ID. */
 async function historyOf(cluster: InProcessCluster): Promise<Uint8Array> {

@@ -1,14 +1,14 @@
 import { dataCommand } from "../../../cli/data.js";
-import { latin1Bytes } from "../../support/bytes.js";
-import type { StorageFs } from "../../../lib/files/storageFs.js";
 import type { Op } from "../../../kvserver/state/cpp/boostOp.js";
 import { KvStateMachine } from "../../../kvserver/state/kvStateMachine.js";
 import { snapshotState } from "../../../kvserver/state/stateSnapshot.js";
+import type { StorageFs } from "../../../lib/files/storageFs.js";
 import type { WalPersister } from "../../../raft/persister/walPersister.js";
 import { createCommand } from "../../kvserver/commands.js";
+import { open, save } from "../../raft/persister/support.js";
+import { latin1Bytes } from "../../support/bytes.js";
 import { MemoryDisk } from "../../support/memoryDisk.js";
 import { runInTerminal, type CommandResult, type TestTerminal } from "../../support/terminal.js";
-import { open, save } from "../../raft/persister/support.js";
 
 export function put(key: Uint8Array, value: Uint8Array, fields: Partial<Op> = {}): Op {
   return {

@@ -1,5 +1,4 @@
 import { describe, expect, test } from "vitest";
-import { firstMembers, type Members } from "../../../raft/core/members.js";
 import {
   chooseCluster,
   createCluster,
@@ -7,6 +6,7 @@ import {
   type Report,
   type Situation,
 } from "../../../cluster/identity/bootstrap.js";
+import { firstMembers, type Members } from "../../../raft/core/members.js";
 import type { Peer } from "../../../raft/handshake/peerDirectory.js";
 
 function peer(id: number, more: Partial<Peer> = {}): Peer {

@@ -1,19 +1,20 @@
 /** What a member does with its peers' introductions, and what it tells them. */
+
 import { expect, test } from "vitest";
+import { createCluster } from "../../../cluster/identity/bootstrap.js";
+import { Peers } from "../../../cluster/identity/peers.js";
 import { silentLogger } from "../../../lib/logger.js";
 import { firstMembers, type Members } from "../../../raft/core/members.js";
-import type { Raft } from "../../../raft/raft.js";
-import type { RaftPeer } from "../../../raft/raftPeer.js";
-import { createCluster } from "../../../cluster/identity/bootstrap.js";
 import { MemberKey } from "../../../raft/handshake/memberKey.js";
+import type { NodeCredentials } from "../../../raft/handshake/nodeCredentials.js";
 import { NodeHandshake } from "../../../raft/handshake/nodeHandshake.js";
 import type { Introduction } from "../../../raft/handshake/nodeHello.js";
 import { PeerDirectory } from "../../../raft/handshake/peerDirectory.js";
-import { Peers } from "../../../cluster/identity/peers.js";
+import type { Raft } from "../../../raft/raft.js";
+import type { RaftPeer } from "../../../raft/raftPeer.js";
 import { serve } from "../../rpc/support.js";
 import { closeLater } from "../../support/cleanup.js";
 import { eventually } from "../../support/eventually.js";
-import type { NodeCredentials } from "../../../raft/handshake/nodeCredentials.js";
 
 const keys = [0, 1, 2].map(() => MemberKey.generate());
 const listed = firstMembers(keys.map((_, id) => ({ id, addresses: [`n${id}:1`] })));

@@ -1,13 +1,14 @@
 /** Tests join requests on a leader that cannot append yet or was just elected. */
+
 import { beforeEach, expect, test } from "vitest";
 import { KvServer } from "../../../kvserver/kvServer.js";
 import { realEnvironment } from "../../../lib/environment.js";
 import { mprpc } from "../../../proto/index.js";
 import { MprpcController } from "../../../rpc/mprpcController.js";
 import { eventually } from "../../support/eventually.js";
+import { closeAfterTest } from "../../support/fixtures.js";
 import { createNodeIdentity } from "../../support/nodeIdentity.js";
 import { RaftDrivers, type RaftNode } from "../../support/raftDrivers.js";
-import { closeAfterTest } from "../../support/fixtures.js";
 
 type Reply = mprpc.cluster.v1.AddMemberReply.$Properties;
 

@@ -1,12 +1,12 @@
 import path from "node:path";
 import { expect, test } from "vitest";
+import { ClusterNode } from "../../../cluster/node/clusterNode.js";
 import { planJoin } from "../../../cluster/node/join.js";
+import { kvApplication } from "../../../kvserver/kvNode.js";
 import { readSettings } from "../../../kvserver/settings.js";
 import { silentLogger } from "../../../lib/logger.js";
 import { startNodes } from "../../support/fixtures.js";
 import { freePorts } from "../../support/freePorts.js";
-import { ClusterNode } from "../../../cluster/node/clusterNode.js";
-import { kvApplication } from "../../../kvserver/kvNode.js";
 
 test("a node can't join a cluster that runs another application", async () => {
   const secret = "8c1f0a7d52e94b36a0d17b3e9f5c2a48";

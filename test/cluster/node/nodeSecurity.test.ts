@@ -2,15 +2,15 @@ import { writeFile } from "node:fs/promises";
 import path from "node:path";
 import { beforeAll, describe, expect, test } from "vitest";
 import { command as cert } from "../../../cli/cert.js";
-import { formatConfigFile, MprpcConfig } from "../../../config/mprpcConfig.js";
-import { NodeSecurity } from "../../../cluster/node/nodeSecurity.js";
-import { createBootstrap } from "../../../cluster/node/nodeBootstrap.js";
 import { command as server } from "../../../cli/server/serverCommand.js";
+import { createBootstrap } from "../../../cluster/node/nodeBootstrap.js";
+import { NodeSecurity } from "../../../cluster/node/nodeSecurity.js";
+import { formatConfigFile, MprpcConfig } from "../../../config/mprpcConfig.js";
 import { readSettings } from "../../../kvserver/settings.js";
-import { freePorts } from "../../support/freePorts.js";
 import { silentLogger } from "../../../lib/logger.js";
-import { runInTerminal } from "../../support/terminal.js";
+import { freePorts } from "../../support/freePorts.js";
 import { shareTempDir } from "../../support/tempDir.js";
+import { runInTerminal } from "../../support/terminal.js";
 
 const directory = shareTempDir();
 

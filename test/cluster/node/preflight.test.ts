@@ -8,8 +8,8 @@ import { command } from "../../../cli/server/serverCommand.js";
 import { listenOn } from "../../../lib/freePorts.js";
 import { WalPersister } from "../../../raft/persister/walPersister.js";
 import { freePorts } from "../../support/freePorts.js";
-import { runInTerminal } from "../../support/terminal.js";
 import { shareTempDir } from "../../support/tempDir.js";
+import { runInTerminal } from "../../support/terminal.js";
 
 const dir = shareTempDir();
 /** Occupies a port. Also serves as the `--join` seed, which must never be contacted. */

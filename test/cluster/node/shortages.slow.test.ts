@@ -1,4 +1,5 @@
 /** The calls to the operating system that the scenario of `embed/host/sweep.mjs` does not make. */
+
 import fs from "node:fs";
 import { syncBuiltinESMExports } from "node:module";
 import { Server } from "node:net";
@@ -9,8 +10,8 @@ import { writeIdentity } from "../../../cli/cert/identityDirectory.js";
 import { Supervisor } from "../../../cluster/node/supervisor.js";
 import { StateDivergedError } from "../../../cluster/replica/stateChecks.js";
 import type { WorkerOptions } from "../../../embed/options.js";
-import { embeddedStore } from "../../../embed/worker/embeddedStore.js";
 import { DirectoryServer } from "../../../embed/worker/directoryServer.js";
+import { embeddedStore } from "../../../embed/worker/embeddedStore.js";
 import { startKvNode } from "../../../kvserver/kvNode.js";
 import { silentLogger } from "../../../lib/logger.js";
 import { getShortage } from "../../../lib/shortage.js";

@@ -1,4 +1,5 @@
 /** If the leader rejects the follower that forwards a call, the client is not at fault, and must be free to try again. */
+
 import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { toPromise } from "../../../cluster/requestError.js";
 import { Access_Stub, AccessMethods, Cluster_Stub } from "../../../proto/index.js";

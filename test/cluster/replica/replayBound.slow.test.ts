@@ -1,6 +1,6 @@
 /** Tests the promise of decision 004: a restart replays about as much as it loads, whenever the node is killed. */
+
 import { setImmediate } from "node:timers/promises";
-import { bytes } from "../../support/bytes.js";
 import { expect, onTestFinished, test } from "vitest";
 import { SnapshotTaker } from "../../../cluster/replica/snapshotTaker.js";
 import { kvDefaults } from "../../../kvserver/options.js";
@@ -11,6 +11,7 @@ import { Snapshots } from "../../../raft/driver/snapshots.js";
 import { raftDefaults } from "../../../raft/options.js";
 import { createWrite, machineOfVersion2 } from "../../kvserver/commands.js";
 import { open, save } from "../../raft/persister/support.js";
+import { bytes } from "../../support/bytes.js";
 import { MemoryDisk } from "../../support/memoryDisk.js";
 
 async function openSnapshots(disk: MemoryDisk, now: () => number, snapshotBufferBytes: number) {

@@ -1,17 +1,17 @@
 import { expect, test } from "vitest";
-import { bytes } from "../../support/bytes.js";
-import { kvDefaults } from "../../../kvserver/options.js";
 import {
   snapshotIsDue,
   SnapshotTaker,
   type LogSinceSnapshot,
 } from "../../../cluster/replica/snapshotTaker.js";
-import type { StateSnapshot } from "../../../kvserver/state/stateSnapshot.js";
+import { kvDefaults } from "../../../kvserver/options.js";
 import { restoreState } from "../../../kvserver/state/stateRestore.js";
+import type { StateSnapshot } from "../../../kvserver/state/stateSnapshot.js";
 import { silentLogger } from "../../../lib/logger.js";
 import { Target } from "../../../proto/keyValue.js";
 import type { Raft } from "../../../raft/raft.js";
 import { createWrite, machineOfVersion2 } from "../../kvserver/commands.js";
+import { bytes } from "../../support/bytes.js";
 
 const options = { ...kvDefaults, snapshotLogBytes: 1_000 };
 

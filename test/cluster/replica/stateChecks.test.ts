@@ -1,10 +1,10 @@
 import { expect, test } from "vitest";
-import { bytes } from "../../support/bytes.js";
 import { StateChecks } from "../../../cluster/replica/stateChecks.js";
 import { silentLogger } from "../../../lib/logger.js";
 import { firstMembers } from "../../../raft/core/members.js";
 import type { Raft } from "../../../raft/raft.js";
 import { createWrite, machineOfVersion2 } from "../../kvserver/commands.js";
+import { bytes } from "../../support/bytes.js";
 
 /** The leader of a two-node cluster that applies entries immediately. */
 class Leader {

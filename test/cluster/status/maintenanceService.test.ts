@@ -1,9 +1,9 @@
 import { join } from "node:path";
-import { bytes } from "../../support/bytes.js";
 import { expect, test } from "vitest";
 import { command as backup } from "../../../cli/backup.js";
-import { runInTerminal } from "../../support/terminal.js";
+import { bytes } from "../../support/bytes.js";
 import { startNodes } from "../../support/fixtures.js";
+import { runInTerminal } from "../../support/terminal.js";
 
 test("a node without a leader provides only a stale backup", async () => {
   const cluster = await startNodes(3);

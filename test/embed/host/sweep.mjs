@@ -1,10 +1,11 @@
 // Repeats a step of a node's life, and fails its first call to the operating system, then a later one, and so on, until
 // the step ends before the fault. Prints one line of JSON per fault. See sweep.slow.test.ts.
+
 import assert from "node:assert/strict";
 import { join } from "node:path";
-import faults from "./faults.cjs";
 import { startNode } from "../../../dist/embed/index.js";
 import { processWide } from "../../../dist/embed/processWide.js";
+import faults from "./faults.cjs";
 
 const { root, step, code, first, stride } = JSON.parse(process.argv[2]);
 const settings = { segmentBytes: 65_536, snapshotLogBytes: 65_536, trailingEntries: 0 };

@@ -1,13 +1,14 @@
 // Runs a node in a process that has real problems. An exception fails the test: see troubles.slow.test.ts.
+
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import { closeSync, mkdirSync, openSync, readdirSync, renameSync, rmdirSync } from "node:fs";
 import { join } from "node:path";
 import { setTimeout } from "node:timers/promises";
-import { startNode } from "../../../dist/embed/index.js";
-import { keepProcessAlive } from "../../../dist/lib/environment.js";
-import { processWide } from "../../../dist/embed/processWide.js";
 import { createNodeLogger } from "../../../dist/cli/server/serverLog.js";
+import { startNode } from "../../../dist/embed/index.js";
+import { processWide } from "../../../dist/embed/processWide.js";
+import { keepProcessAlive } from "../../../dist/lib/environment.js";
 
 const [scenario, root] = process.argv.slice(2);
 const settings = { segmentBytes: 65_536, snapshotLogBytes: 131_072 };

@@ -1,10 +1,11 @@
 /** Tests C++ clerks at the followers of a cluster. */
+
 import { afterEach, expect, test, vi } from "vitest";
+import { RpcError, RpcStatus } from "../../../rpc/index.js";
 import { eventually } from "../../support/eventually.js";
 import { startNodes } from "../../support/fixtures.js";
 import type { InProcessCluster } from "../../support/inProcessCluster.js";
 import { V1Process } from "./v1Process.js";
-import { RpcError, RpcStatus } from "../../../rpc/index.js";
 
 /** Avoids elections on a busy machine. */
 const patient = {

@@ -2,13 +2,13 @@ import { once } from "node:events";
 import { connect } from "node:net";
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from "vitest";
 import type { Clerk } from "../../../clerk/index.js";
-import { kvServerRpcMethods } from "../../../proto/index.js";
-import { GetArgsCodec, GetReplyCodec, PutAppendArgsCodec } from "../../support/kvServerRpc.js";
-import { MprpcController } from "../../../rpc/mprpcController.js";
 import { startTestCluster, type TestCluster } from "../../../embed/testing/index.js";
-import { waitTimeoutMs } from "../../support/eventually.js";
-import { encode } from "../../support/encoding.js";
+import { kvServerRpcMethods } from "../../../proto/index.js";
+import { MprpcController } from "../../../rpc/mprpcController.js";
 import { openChannel, RawSocket } from "../../rpc/support.js";
+import { encode } from "../../support/encoding.js";
+import { waitTimeoutMs } from "../../support/eventually.js";
+import { GetArgsCodec, GetReplyCodec, PutAppendArgsCodec } from "../../support/kvServerRpc.js";
 
 /** Tests real nodes with an independent client that implements only protocol v1 (docs/reference/wire.md). */
 

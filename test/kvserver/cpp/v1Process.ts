@@ -1,7 +1,7 @@
 import type { KvServer } from "../../../kvserver/kvServer.js";
 import { kvServerRpcMethods } from "../../../proto/index.js";
-import type { MethodDescriptor } from "../../../rpc/service.js";
 import { MprpcController, type CallOrigin } from "../../../rpc/mprpcController.js";
+import type { MethodDescriptor } from "../../../rpc/service.js";
 
 /** The first ClientId of every stock clerk process. */
 export const sharedId = Buffer.from("171463691516816927778469308861804289383");

@@ -4,10 +4,10 @@ import { afterEach, beforeEach, describe, expect, it } from "vitest";
 import type { KvOptions } from "../../../kvserver/options.js";
 import { WalPersister } from "../../../raft/persister/walPersister.js";
 import { eventually } from "../../support/eventually.js";
+import { tempDir } from "../../support/tempDir.js";
+import { getSampleSize } from "../../support/thorough.js";
 import { createCommand } from "../commands.js";
 import { TestServer } from "../testServer.js";
-import { getSampleSize } from "../../support/thorough.js";
-import { tempDir } from "../../support/tempDir.js";
 import { sharedId, V1Process } from "./v1Process.js";
 
 /** Tests protocol v1 clients against a single node that is occasionally restarted. */

@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
-import { SkipList } from "../../../kvserver/skipList.js";
 import type { Cursor, Version } from "../../../kvserver/mvcc/versionedStore.js";
+import { SkipList } from "../../../kvserver/skipList.js";
 import { noBytes, toLatin1 } from "../../../lib/bytes.js";
 import { keysPerStep } from "../../../lib/scheduler.js";
 import { endOfKeys } from "../../../proto/keyValue.js";

@@ -1,8 +1,8 @@
 import { expect, test } from "vitest";
-import { latin1Bytes } from "../../support/bytes.js";
-import { SkipList } from "../../../kvserver/skipList.js";
 import type { Cursor, Version } from "../../../kvserver/mvcc/versionedStore.js";
+import { SkipList } from "../../../kvserver/skipList.js";
 import { endOfKeys, type Range } from "../../../proto/keyValue.js";
+import { latin1Bytes } from "../../support/bytes.js";
 import { Prng } from "../../support/prng.js";
 import { getSampleSize } from "../../support/thorough.js";
 

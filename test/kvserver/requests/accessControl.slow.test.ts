@@ -1,5 +1,12 @@
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
-import { bytes } from "../../support/bytes.js";
+import { snapshotState } from "../../../kvserver/state/stateSnapshot.js";
+import { noBytes } from "../../../lib/bytes.js";
+import {
+  MaintenanceMethods,
+  KeyValueMethods,
+  AccessMethods,
+  kvServerRpcMethods,
+} from "../../../proto/index.js";
 import {
   endOfKeys,
   OperationKind,
@@ -9,24 +16,17 @@ import {
   type KvOperation,
   type WriteRequest,
 } from "../../../proto/keyValue.js";
-import {
-  MaintenanceMethods,
-  KeyValueMethods,
-  AccessMethods,
-  kvServerRpcMethods,
-} from "../../../proto/index.js";
 import { keepAliveMethod, type Init } from "../../../proto/keyValueCodecs.js";
+import { MprpcController } from "../../../rpc/mprpcController.js";
+import type { CallOrigin } from "../../../rpc/mprpcController.js";
 import type { PeerIdentity } from "../../../rpc/peerIdentity.js";
 import type { MethodDescriptor } from "../../../rpc/service.js";
 import { RpcStatus } from "../../../rpc/status.js";
-import { MprpcController } from "../../../rpc/mprpcController.js";
 import { anyNodeName } from "../../../rpc/tls/tlsDirectory.js";
-import type { CallOrigin } from "../../../rpc/mprpcController.js";
+import { bytes } from "../../support/bytes.js";
 import { countCompares } from "../../support/countCompares.js";
 import { eventually } from "../../support/eventually.js";
 import { createNodeIdentity } from "../../support/nodeIdentity.js";
-import { snapshotState } from "../../../kvserver/state/stateSnapshot.js";
-import { noBytes } from "../../../lib/bytes.js";
 import { connection, SecuredServer, getTestToken, type Change } from "./securedServer.js";
 
 let store: SecuredServer;

@@ -1,15 +1,16 @@
 /** Tests reads that any node can serve. */
+
 import path from "node:path";
-import { bytes } from "../../support/bytes.js";
 import { expect, test } from "vitest";
+import { nodeFs } from "../../../lib/files/nodeFs.js";
 import { Outcome, type KvReply, type ReadRequest } from "../../../proto/keyValue.js";
 import { watchMethod, type Init } from "../../../proto/keyValueCodecs.js";
 import { callServerStream } from "../../../rpc/messageStream.js";
-import { nodeFs } from "../../../lib/files/nodeFs.js";
-import { eventually } from "../../support/eventually.js";
 import { run } from "../../cluster/backup/support.js";
-import { text, type InProcessCluster } from "../../support/inProcessCluster.js";
+import { bytes } from "../../support/bytes.js";
+import { eventually } from "../../support/eventually.js";
 import { startNodes } from "../../support/fixtures.js";
+import { text, type InProcessCluster } from "../../support/inProcessCluster.js";
 
 let cluster: InProcessCluster;
 

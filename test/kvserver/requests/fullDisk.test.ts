@@ -1,11 +1,11 @@
 import { afterEach, beforeEach, expect, it } from "vitest";
-import { silentLogger, type Logger } from "../../../lib/logger.js";
 import { nodeFs } from "../../../lib/files/nodeFs.js";
+import { silentLogger, type Logger } from "../../../lib/logger.js";
 import { WalPersister } from "../../../raft/persister/walPersister.js";
 import { RpcStatus } from "../../../rpc/status.js";
 import { eventually } from "../../support/eventually.js";
-import { getErr, v1, TestServer, toText, type Outcome } from "../testServer.js";
 import { tempDir } from "../../support/tempDir.js";
+import { getErr, v1, TestServer, toText, type Outcome } from "../testServer.js";
 
 /** Tests a single KvServer on a real data directory with simulated free space. */
 

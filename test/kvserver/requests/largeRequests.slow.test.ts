@@ -1,18 +1,19 @@
 /** Requests that run in several steps, or reach a limit, through the `Store` of a single node. */
+
 import { afterEach, describe, expect, test, vi } from "vitest";
-import { bytes } from "../../support/bytes.js";
-import type { KvOptions } from "../../../kvserver/options.js";
 import { PendingRequests } from "../../../cluster/replica/pendingRequests.js";
+import type { KvOptions } from "../../../kvserver/options.js";
 import { restoreState } from "../../../kvserver/state/stateRestore.js";
 import type { EncodedReply } from "../../../kvserver/watch/events.js";
 import { KiB, MiB, noBytes } from "../../../lib/bytes.js";
 import { Scheduler, urgent, type Job } from "../../../lib/scheduler.js";
 import { OperationKind, Outcome, prefixRange, SortBy } from "../../../proto/keyValue.js";
 import type { CallOrigin } from "../../../rpc/mprpcController.js";
+import { bytes } from "../../support/bytes.js";
 import { eventually, waitTimeoutMs } from "../../support/eventually.js";
 import { bufferBytesInUse } from "../../support/memory.js";
-import { connection, SecuredServer } from "./securedServer.js";
 import { getErr } from "../testServer.js";
+import { connection, SecuredServer } from "./securedServer.js";
 import { StoreClient } from "./storeClient.js";
 
 const { read, delete: remove, grant, revoke } = OperationKind;

@@ -1,9 +1,10 @@
 /** Who can make the replicas work, and for how long its traces stay. */
+
 import { afterAll, beforeAll, expect, it } from "vitest";
-import { bytes } from "../../support/bytes.js";
 import { toPromise } from "../../../cluster/requestError.js";
 import { OperationKind, Outcome } from "../../../proto/keyValue.js";
 import { addUser, changeAccess, startSecured } from "../../support/access.js";
+import { bytes } from "../../support/bytes.js";
 import { type InProcessCluster } from "../../support/inProcessCluster.js";
 import { StoreClient } from "./storeClient.js";
 

@@ -1,5 +1,4 @@
 import { afterEach, expect, onTestFinished, test, vi } from "vitest";
-import { bytes } from "../../support/bytes.js";
 import { command as doctor } from "../../../cli/doctor.js";
 import { command as history } from "../../../cli/history.js";
 import { diagnose } from "../../../cluster/admin/diagnosis/diagnosis.js";
@@ -10,6 +9,7 @@ import { OperationKind } from "../../../proto/keyValue.js";
 import { RpcStatus } from "../../../rpc/status.js";
 import { callUnary } from "../../../rpc/stub.js";
 import { addUser, startSecured } from "../../support/access.js";
+import { bytes } from "../../support/bytes.js";
 import { eventually } from "../../support/eventually.js";
 import { closeAfterTest, startNodes } from "../../support/fixtures.js";
 import { freePorts } from "../../support/freePorts.js";

@@ -1,5 +1,4 @@
 import * as fc from "fast-check";
-import { bytes } from "../../support/bytes.js";
 import { afterEach, beforeEach, expect, test } from "vitest";
 import {
   endOfKeys,
@@ -11,8 +10,9 @@ import {
 } from "../../../proto/keyValue.js";
 import { keepAliveMethod, type Init } from "../../../proto/keyValueCodecs.js";
 import type { CallOrigin } from "../../../rpc/mprpcController.js";
-import { SecuredServer } from "./securedServer.js";
+import { bytes } from "../../support/bytes.js";
 import { getSampleSize } from "../../support/thorough.js";
+import { SecuredServer } from "./securedServer.js";
 
 /** Two stores that differ only under `b/`, each with a client that may read and write `a/`. */
 const stores: { readonly store: SecuredServer; readonly reader: CallOrigin }[] = [];

@@ -1,9 +1,9 @@
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
-import { bytes } from "../../support/bytes.js";
 import { snapshotState } from "../../../kvserver/state/stateSnapshot.js";
 import { KeyValueMethods, kvServerRpcMethods } from "../../../proto/index.js";
 import { OperationKind, Outcome } from "../../../proto/keyValue.js";
 import type { CallOrigin } from "../../../rpc/mprpcController.js";
+import { bytes } from "../../support/bytes.js";
 import { connection, SecuredServer } from "./securedServer.js";
 
 const { PutAppend } = kvServerRpcMethods;

@@ -1,5 +1,4 @@
 import { toPromise } from "../../../cluster/requestError.js";
-import { bytes } from "../../support/bytes.js";
 import { UserPrincipal } from "../../../kvserver/state/users/clients.js";
 import { type ResultOptions, type Store, type StoreReply } from "../../../kvserver/store.js";
 import { toLatin1 } from "../../../lib/bytes.js";
@@ -7,6 +6,7 @@ import type { RangeRead, ReadRequest, WriteRequest } from "../../../proto/keyVal
 import { writeResultEntry, type Init } from "../../../proto/keyValueCodecs.js";
 import { createRead } from "../../../proto/keyValueParts.js";
 import { MprpcController, type CallOrigin } from "../../../rpc/mprpcController.js";
+import { bytes } from "../../support/bytes.js";
 import { decodedResults } from "../commands.js";
 
 /** Calls a node's `Store` as a front end does. All calls share one controller. */

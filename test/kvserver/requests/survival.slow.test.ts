@@ -1,6 +1,6 @@
 /** Tests that state survives leader changes, full restarts and snapshot installation on real nodes. */
+
 import { afterAll, beforeAll, expect, test } from "vitest";
-import { bytes } from "../../support/bytes.js";
 import { KeyValueMethods } from "../../../proto/index.js";
 import {
   OperationKind,
@@ -10,6 +10,7 @@ import {
   type WriteRequest,
 } from "../../../proto/keyValue.js";
 import type { Init } from "../../../proto/keyValueCodecs.js";
+import { bytes } from "../../support/bytes.js";
 import { eventually } from "../../support/eventually.js";
 import { InProcessCluster, text } from "../../support/inProcessCluster.js";
 

@@ -1,12 +1,12 @@
 import { expect, test } from "vitest";
-import { bytes } from "../../support/bytes.js";
-import { encodeHistoryEntry } from "../../../kvserver/state/log/entries.js";
 import { KvStateMachine } from "../../../kvserver/state/kvStateMachine.js";
+import { encodeHistoryEntry } from "../../../kvserver/state/log/entries.js";
 import { restoreState } from "../../../kvserver/state/stateRestore.js";
 import { snapshotState } from "../../../kvserver/state/stateSnapshot.js";
 import { KiB, MiB, noBytes } from "../../../lib/bytes.js";
 import { OperationKind } from "../../../proto/keyValue.js";
 import { replicated } from "../../../proto/limits.js";
+import { bytes } from "../../support/bytes.js";
 import { createCommand, createWrite, machineOfVersion2, stateDigest } from "../commands.js";
 
 const retention = { maxAgeMs: 1_000, maxBytes: MiB, limitBytes: 24 * KiB };

@@ -1,13 +1,13 @@
 import * as fc from "fast-check";
-import { bytes } from "../../support/bytes.js";
 import { describe, expect, test } from "vitest";
-import { Outcome } from "../../../proto/keyValue.js";
-import { mixedNoop } from "../../../kvserver/state/cpp/opEntries.js";
-import { encodeWrite } from "../../../kvserver/state/log/entries.js";
 import { ArchiveError } from "../../../kvserver/state/cpp/boostArchive.js";
-import { unpackOutcome } from "../../../kvserver/state/packedOutcome.js";
+import { mixedNoop } from "../../../kvserver/state/cpp/opEntries.js";
 import { KvStateMachine } from "../../../kvserver/state/kvStateMachine.js";
+import { encodeWrite } from "../../../kvserver/state/log/entries.js";
+import { unpackOutcome } from "../../../kvserver/state/packedOutcome.js";
+import { Outcome } from "../../../proto/keyValue.js";
 import { replicated } from "../../../proto/limits.js";
+import { bytes } from "../../support/bytes.js";
 import { createCommand, noLimits, stateDigest } from "../commands.js";
 
 const command: typeof createCommand = (fields, codec) =>

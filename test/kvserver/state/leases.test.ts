@@ -1,9 +1,9 @@
 import * as fc from "fast-check";
 import { expect, test } from "vitest";
-import { runToEnd } from "../../../lib/scheduler.js";
-import { LeaseTable } from "../../../kvserver/state/leases.js";
-import { KvStateMachine } from "../../../kvserver/state/kvStateMachine.js";
 import type { Version } from "../../../kvserver/mvcc/versionedStore.js";
+import { KvStateMachine } from "../../../kvserver/state/kvStateMachine.js";
+import { LeaseTable } from "../../../kvserver/state/leases.js";
+import { runToEnd } from "../../../lib/scheduler.js";
 import { ModelStore } from "../../support/modelStore.js";
 
 /** A store with its leases, as the state machine uses them. */

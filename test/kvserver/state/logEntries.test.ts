@@ -1,16 +1,16 @@
 import { expect, test } from "vitest";
-import { bytes } from "../../support/bytes.js";
 import { storageExitCode } from "../../../cli/server/storageExitCode.js";
 import { UnknownCommandError } from "../../../cluster/commandHead.js";
+import { KvStateMachine } from "../../../kvserver/state/kvStateMachine.js";
 import {
   encodeAccess,
   encodeSession,
   type SessionAction,
 } from "../../../kvserver/state/log/entries.js";
-import { KvStateMachine } from "../../../kvserver/state/kvStateMachine.js";
 import { unpackOutcome } from "../../../kvserver/state/packedOutcome.js";
 import { Outcome, type KvOperation, type WriteRequest } from "../../../proto/keyValue.js";
 import type { Init } from "../../../proto/keyValueCodecs.js";
+import { bytes } from "../../support/bytes.js";
 import { createLeaseEntry, createWrite, machineOfVersion2, stateDigest } from "../commands.js";
 
 const put = (operation: Init<KvOperation>): Init<WriteRequest> => ({ operations: [operation] });

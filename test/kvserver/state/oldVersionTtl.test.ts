@@ -1,11 +1,11 @@
 import { describe, expect, test } from "vitest";
-import { bytes } from "../../support/bytes.js";
 import { restoreState } from "../../../kvserver/state/stateRestore.js";
 import { snapshotState } from "../../../kvserver/state/stateSnapshot.js";
 import { noBytes } from "../../../lib/bytes.js";
 import { endOfKeys, OperationKind, type KvOperation } from "../../../proto/keyValue.js";
 import { createRead } from "../../../proto/keyValueParts.js";
 import { createOperation } from "../../../proto/writeRequestCodec.js";
+import { bytes } from "../../support/bytes.js";
 import { createWrite, evaluate, machineOfVersion2, stateDigest } from "../commands.js";
 
 const [key, lease] = [bytes("k"), bytes("lease")];

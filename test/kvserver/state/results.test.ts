@@ -1,8 +1,19 @@
 import * as fc from "fast-check";
-import { bytes } from "../../support/bytes.js";
 import { describe, expect, test } from "vitest";
-import { runToEnd, type Job } from "../../../lib/scheduler.js";
+import { SkipList } from "../../../kvserver/skipList.js";
+import { LeaseTable } from "../../../kvserver/state/leases.js";
+import {
+  unpackOutcome,
+  packOutcome,
+  unpackRevision,
+} from "../../../kvserver/state/packedOutcome.js";
+import { Output, type KeyValueState } from "../../../kvserver/state/results.js";
+import {
+  Evaluation,
+  type EvaluationConfig,
+} from "../../../kvserver/state/transactionEvaluation.js";
 import { noBytes } from "../../../lib/bytes.js";
+import { runToEnd, type Job } from "../../../lib/scheduler.js";
 import {
   endOfKeys,
   OperationKind,
@@ -12,23 +23,12 @@ import {
   type RangeRead,
   type Result,
 } from "../../../proto/keyValue.js";
-import { LeaseTable } from "../../../kvserver/state/leases.js";
-import {
-  unpackOutcome,
-  packOutcome,
-  unpackRevision,
-} from "../../../kvserver/state/packedOutcome.js";
-import {
-  Evaluation,
-  type EvaluationConfig,
-} from "../../../kvserver/state/transactionEvaluation.js";
-import { Output, type KeyValueState } from "../../../kvserver/state/results.js";
 import { writeResultEntry } from "../../../proto/keyValueCodecs.js";
 import { createRead } from "../../../proto/keyValueParts.js";
-import { SkipList } from "../../../kvserver/skipList.js";
+import { bytes } from "../../support/bytes.js";
+import { emptyPut } from "../../support/linearizability/revisions/handMade.js";
 import { ModelStore } from "../../support/modelStore.js";
 import { decodedResults, noLimits } from "../commands.js";
-import { emptyPut } from "../../support/linearizability/revisions/handMade.js";
 
 const readOf = (fields: Partial<RangeRead>): RangeRead => ({
   ...createRead(noBytes, endOfKeys),

@@ -1,9 +1,9 @@
 import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
-import { Outcome } from "../../../proto/keyValue.js";
 import { packOutcome, type PackedOutcome } from "../../../kvserver/state/packedOutcome.js";
 import { Sessions, type SessionLimits } from "../../../kvserver/state/sessions.js";
 import type { SessionRecord } from "../../../kvserver/state/sessionTable.js";
+import { Outcome } from "../../../proto/keyValue.js";
 import { getSampleSize } from "../../support/thorough.js";
 
 const limits: SessionLimits = {

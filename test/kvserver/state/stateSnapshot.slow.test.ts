@@ -1,19 +1,19 @@
 import * as fc from "fast-check";
-import { bytes } from "../../support/bytes.js";
 import { describe, expect, test } from "vitest";
-import type { Op } from "../../../kvserver/state/cpp/boostOp.js";
 import { SnapshotFormatError } from "../../../cluster/rawStateMachine.js";
+import type { Op } from "../../../kvserver/state/cpp/boostOp.js";
+import { KvStateMachine } from "../../../kvserver/state/kvStateMachine.js";
 import {
   headerBytes,
   sessionHeadBytes,
   linkedHeadBytes,
 } from "../../../kvserver/state/snapshotRecords.js";
-import { KvStateMachine } from "../../../kvserver/state/kvStateMachine.js";
 import { restoreState } from "../../../kvserver/state/stateRestore.js";
 import { snapshotState, chunkBytes } from "../../../kvserver/state/stateSnapshot.js";
 import { replicated } from "../../../proto/limits.js";
-import { createCommand, stateDigest } from "../commands.js";
+import { bytes } from "../../support/bytes.js";
 import { getSampleSize } from "../../support/thorough.js";
+import { createCommand, stateDigest } from "../commands.js";
 
 function apply(machine: KvStateMachine, fields: Partial<Op>): void {
   const defaults = { key: bytes("k"), clientId: bytes("client") };

@@ -1,8 +1,7 @@
 import { describe, expect, test } from "vitest";
-import { bytes } from "../../support/bytes.js";
+import type { KvStateMachine } from "../../../kvserver/state/kvStateMachine.js";
 import { unpackOutcome, unpackRevision } from "../../../kvserver/state/packedOutcome.js";
 import { Output } from "../../../kvserver/state/results.js";
-import type { KvStateMachine } from "../../../kvserver/state/kvStateMachine.js";
 import { restoreState } from "../../../kvserver/state/stateRestore.js";
 import { snapshotState } from "../../../kvserver/state/stateSnapshot.js";
 import { noBytes } from "../../../lib/bytes.js";
@@ -16,8 +15,11 @@ import {
   type WriteRequest,
 } from "../../../proto/keyValue.js";
 import { writeResultEntry, type Init } from "../../../proto/keyValueCodecs.js";
-import { toReceivedWrite } from "../../../proto/writeRequestCodec.js";
 import { replicated } from "../../../proto/limits.js";
+import { toReceivedWrite } from "../../../proto/writeRequestCodec.js";
+import { bytes } from "../../support/bytes.js";
+import { countCompares } from "../../support/countCompares.js";
+import { drainCursor } from "../../support/modelStore.js";
 import {
   createWrite,
   decodedResults,
@@ -25,8 +27,6 @@ import {
   machineOfVersion2,
   stateDigest,
 } from "../commands.js";
-import { drainCursor } from "../../support/modelStore.js";
-import { countCompares } from "../../support/countCompares.js";
 
 const { put, append, add, delete: remove, grant, revoke, compact: forget, read } = OperationKind;
 const everything = { key: noBytes, end: endOfKeys };

@@ -1,22 +1,22 @@
 /** Checks random transactions against the reference model, on replicas that differ in everything but their log. */
+
 import assert from "node:assert/strict";
-import { bytes } from "../../support/bytes.js";
 import * as fc from "fast-check";
 import { test } from "vitest";
-import { unrestrictedUser } from "../../../kvserver/state/users/users.js";
+import { checkWrite } from "../../../kvserver/requests/validation.js";
+import type { KvStateMachine } from "../../../kvserver/state/kvStateMachine.js";
 import type { CostLimits } from "../../../kvserver/state/log/entries.js";
 import { hasResults, listOperations } from "../../../kvserver/state/log/operationRules.js";
-import { checkWrite } from "../../../kvserver/requests/validation.js";
-import { Evaluation } from "../../../kvserver/state/transactionEvaluation.js";
 import {
   revisionBefore,
   unpackOutcome,
   unpackRevision,
 } from "../../../kvserver/state/packedOutcome.js";
 import { Output } from "../../../kvserver/state/results.js";
-import type { KvStateMachine } from "../../../kvserver/state/kvStateMachine.js";
 import { restoreState } from "../../../kvserver/state/stateRestore.js";
 import { snapshotState } from "../../../kvserver/state/stateSnapshot.js";
+import { Evaluation } from "../../../kvserver/state/transactionEvaluation.js";
+import { unrestrictedUser } from "../../../kvserver/state/users/users.js";
 import { noBytes, toLatin1 } from "../../../lib/bytes.js";
 import { runToEnd } from "../../../lib/scheduler.js";
 import {
@@ -31,6 +31,7 @@ import {
 } from "../../../proto/keyValue.js";
 import { writeResultEntry, type Init } from "../../../proto/keyValueCodecs.js";
 import { toReceivedWrite } from "../../../proto/writeRequestCodec.js";
+import { bytes } from "../../support/bytes.js";
 import type { ExpectedResult } from "../../support/linearizability/revisions/transactionModel.js";
 import { getSampleSize, isThorough } from "../../support/thorough.js";
 import {

@@ -2,10 +2,10 @@ import { BlockList } from "node:net";
 import { join } from "node:path";
 import type { Browser, BrowserContextOptions, Page } from "playwright-core";
 import { afterAll, beforeAll, describe, expect, test, vi } from "vitest";
-import { freePorts } from "../../support/freePorts.js";
-import { chromiumPath, openPage, startBrowser } from "./browser.js";
-import type { InProcessCluster } from "../../support/inProcessCluster.js";
 import { addUser, changeAccess, startSecured } from "../../support/access.js";
+import { freePorts } from "../../support/freePorts.js";
+import type { InProcessCluster } from "../../support/inProcessCluster.js";
+import { chromiumPath, openPage, startBrowser } from "./browser.js";
 
 describe.skipIf(chromiumPath === null)("on a non-loopback address, the admin UI", () => {
   let cluster: InProcessCluster;

@@ -2,6 +2,7 @@
  * Captures the screenshots for docs/guides/admin-ui.md from real clusters. Pass names to capture only some of them.
  * It requires pngquant, and an idle machine for typical latencies. Review the images before committing.
  */
+
 import { execFileSync } from "node:child_process";
 import { writeFile } from "node:fs/promises";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -9,8 +10,8 @@ import type { Browser } from "playwright-core";
 import { cron, Queue } from "../../../clerk/recipes/index.js";
 import { BackgroundLoad } from "../../support/backgroundLoad.js";
 import { startScenario, type IncidentName } from "../../support/incidents.js";
-import { openPage, startBrowser } from "./browser.js";
 import type { ProcessCluster } from "../../support/processCluster.js";
+import { openPage, startBrowser } from "./browser.js";
 
 interface Screenshot {
   readonly name: string;

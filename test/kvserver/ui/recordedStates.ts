@@ -1,4 +1,5 @@
 /** Fixtures for typical incidents, as reported by the admin server of node 0. */
+
 import type {
   Finding,
   Forecast,

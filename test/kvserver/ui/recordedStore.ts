@@ -1,4 +1,5 @@
 /** Fixture keys, locks and watchers. Some contain XSS payloads. */
+
 import type {
   JobOverview,
   KeyEntry,

@@ -2,9 +2,10 @@
  * A fake admin server for UI development. It serves each recorded state under its own path, such as `/healthy/` or
  * `/fullDisk/`.
  */
+
 import { createServer, type Server, type ServerResponse } from "node:http";
-import { contentSecurityPolicy } from "../../../cluster/admin/http/adminServer.js";
 import { uiAssets } from "../../../cluster/admin/gen/uiAssets.js";
+import { contentSecurityPolicy } from "../../../cluster/admin/http/adminServer.js";
 import { recordedState, stateNames } from "./recordedStates.js";
 import { jobs, keyPage, keyView, leases, prefixSize } from "./recordedStore.js";
 

@@ -1,14 +1,14 @@
 import type { Server } from "node:http";
 import type { Browser } from "playwright-core";
 import { afterAll, afterEach, beforeAll, describe, expect, test } from "vitest";
+import { uiAssets } from "../../../cluster/admin/gen/uiAssets.js";
 import { maxListed } from "../../../kvserver/api/admin/storeApiTypes.js";
 import { eventually } from "../../support/eventually.js";
+import { listenOnLoopback } from "../../support/listen.js";
 import { chromiumPath, openPage, startBrowser } from "./browser.js";
-import { uiAssets } from "../../../cluster/admin/gen/uiAssets.js";
 import { recordedState, stateNames } from "./recordedStates.js";
 import { keyView, leases } from "./recordedStore.js";
 import { createStateServer } from "./stateServer.js";
-import { listenOnLoopback } from "../../support/listen.js";
 
 test("the admin UI bundle is small enough for a slow connection", () => {
   const sizes = Object.values(uiAssets).map((text) => Buffer.byteLength(text));

@@ -1,13 +1,13 @@
 import { Readable } from "node:stream";
 import type { Browser, Page } from "playwright-core";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
+import type { Command } from "../../../cli/commandLine.js";
 import { command as role } from "../../../cli/role.js";
 import { command as user } from "../../../cli/user.js";
-import type { Command } from "../../../cli/commandLine.js";
 import { freePorts } from "../../support/freePorts.js";
+import { InProcessCluster } from "../../support/inProcessCluster.js";
 import { runInTerminal } from "../../support/terminal.js";
 import { chromiumPath, openPage, startBrowser } from "./browser.js";
-import { InProcessCluster } from "../../support/inProcessCluster.js";
 
 describe.skipIf(chromiumPath === null)("with access control enabled, the admin UI", () => {
   let cluster: InProcessCluster;

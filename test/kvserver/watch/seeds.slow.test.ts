@@ -1,12 +1,12 @@
 import { ok } from "node:assert/strict";
-import { bytes } from "../../support/bytes.js";
 import { expect, test } from "vitest";
 import { RangeIndex } from "../../../kvserver/watch/rangeIndex.js";
 import { Outcome, prefixRange, type Range, type WatchReply } from "../../../proto/keyValue.js";
+import { bytes } from "../../support/bytes.js";
 import { isInRange } from "../../support/modelStore.js";
 import { Prng } from "../../support/prng.js";
-import { formatEvents, keyRange, WatchClient, WatchedNode } from "./watchedNode.js";
 import { getSampleSize } from "../../support/thorough.js";
+import { formatEvents, keyRange, WatchClient, WatchedNode } from "./watchedNode.js";
 
 /* Randomized test: each client must see exactly the logged changes, in complete revisions. */
 

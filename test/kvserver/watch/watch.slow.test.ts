@@ -1,8 +1,8 @@
 import { afterAll, beforeAll, expect, test } from "vitest";
-import { bytes } from "../../support/bytes.js";
 import { type Clerk, type WatchEvent } from "../../../clerk/index.js";
 import { RaftServerRpcUtil } from "../../../clerk/raftServerRpcUtil.js";
 import { Outcome, type WatchReply } from "../../../proto/keyValue.js";
+import { bytes } from "../../support/bytes.js";
 import { InProcessCluster } from "../../support/inProcessCluster.js";
 
 let cluster: InProcessCluster;

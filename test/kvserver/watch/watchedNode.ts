@@ -1,9 +1,8 @@
-import { noAccessRecord, type AccessRecord } from "../../../kvserver/state/users/accessDocument.js";
-import { bytes } from "../../support/bytes.js";
+import { kvDefaults, type KvOptions } from "../../../kvserver/options.js";
 import { SkipList } from "../../../kvserver/skipList.js";
 import { LeaseTable } from "../../../kvserver/state/leases.js";
+import { noAccessRecord, type AccessRecord } from "../../../kvserver/state/users/accessDocument.js";
 import { unrestrictedUser } from "../../../kvserver/state/users/users.js";
-import { kvDefaults, type KvOptions } from "../../../kvserver/options.js";
 import {
   encodedWatchMethod,
   nativeWatchOptions,
@@ -16,11 +15,12 @@ import {
   type WatchReply,
   type WatchRequest,
 } from "../../../proto/keyValue.js";
-import type { StreamOutput, StreamSource } from "../../../rpc/service.js";
-import { MprpcController } from "../../../rpc/mprpcController.js";
 import type { RaftRole } from "../../../raft/core/index.js";
-import { VirtualClock } from "../../support/virtualClock.js";
+import { MprpcController } from "../../../rpc/mprpcController.js";
+import type { StreamOutput, StreamSource } from "../../../rpc/service.js";
+import { bytes } from "../../support/bytes.js";
 import { encode } from "../../support/encoding.js";
+import { VirtualClock } from "../../support/virtualClock.js";
 
 const text = (value: Uint8Array): string => new TextDecoder().decode(value);
 

@@ -1,4 +1,5 @@
 /** The core keeps only the tail of its log in memory, and asks the driver for older entries. */
+
 import { expect, test } from "vitest";
 import {
   TestNode,

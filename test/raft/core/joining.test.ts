@@ -1,9 +1,15 @@
 /** Tests nodes that have lost their votes and acknowledged entries. See `Joining`. */
+
 import { beforeEach, describe, expect, test } from "vitest";
 import { Configuration } from "../../../raft/core/configuration.js";
-import { lostEntries } from "../../../raft/core/joining.js";
 import type { AppendEntries } from "../../../raft/core/index.js";
+import { lostEntries } from "../../../raft/core/joining.js";
 import { CppPolicy } from "../../../raft/cpp/cppPolicy.js";
+import { startCores } from "../../sim/core/cores.js";
+import { steadyTuning } from "../../sim/core/coreTuning.js";
+import { lateNetwork } from "../../sim/network.js";
+import { Prng } from "../../support/prng.js";
+import { getSampleSize } from "../../support/thorough.js";
 import {
   appendEntries,
   heartbeatMs,
@@ -13,11 +19,6 @@ import {
   getVoteRequests,
   type OutgoingAppend,
 } from "./harness.js";
-import { startCores } from "../../sim/core/cores.js";
-import { steadyTuning } from "../../sim/core/coreTuning.js";
-import { lateNetwork } from "../../sim/network.js";
-import { Prng } from "../../support/prng.js";
-import { getSampleSize } from "../../support/thorough.js";
 
 const blank = { term: 0, votedFor: -1, joining: true };
 const entry = (index: number, term: number) => ({ index, term, command: new Uint8Array(1) });

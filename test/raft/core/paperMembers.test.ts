@@ -1,4 +1,5 @@
 /** Membership changes by joint consensus (Raft §6). */
+
 import { beforeEach, describe, expect, test } from "vitest";
 import { EntryType, versionEntry } from "../../../raft/core/clusterVersions.js";
 import {

@@ -3,6 +3,8 @@ import { describe, expect, test } from "vitest";
 import { entryOverheadBytes } from "../../../raft/core/index.js";
 import { CppPolicy, appendBytesSafe } from "../../../raft/cpp/cppPolicy.js";
 import { clampCommitIndex } from "../../../raft/cpp/maybeCppPeer.js";
+import { Prng } from "../../support/prng.js";
+import { getSampleSize } from "../../support/thorough.js";
 import {
   appendEntries,
   heartbeatMs,
@@ -15,10 +17,8 @@ import {
   getVoteRequests,
   type OutgoingAppend,
 } from "../core/harness.js";
-import { Prng } from "../../support/prng.js";
 import { ElectionCluster, replyToCppLeader } from "./cppElections.js";
 import { CppNode } from "./cppNode.js";
-import { getSampleSize } from "../../support/thorough.js";
 
 /** A leader whose followers may be C++ nodes. Its term is 1, 4, 7, etc.: see `CppPolicy.nextTerm`. */
 function leader(terms: readonly number[] = [], setup = {}): TestNode {

@@ -1,4 +1,5 @@
 /** A C++ node can make a cluster lose committed entries. The other nodes must then stop rather than diverge. */
+
 import { expect, test } from "vitest";
 import { SplitBrainError } from "../../../lib/splitBrainError.js";
 import { CppPolicy } from "../../../raft/cpp/cppPolicy.js";

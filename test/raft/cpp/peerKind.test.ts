@@ -1,18 +1,18 @@
 import { createServer, type AddressInfo, type Server, type Socket } from "node:net";
 import { afterEach, expect, test } from "vitest";
-import { appendEntriesReplyCodec } from "../../../raft/raftRpcUtil/raftCodec.js";
-import { raftService } from "../../../raft/raftRpcUtil/raftMethods.js";
 import { CppPolicy } from "../../../raft/cpp/cppPolicy.js";
 import { CppRpcUtil } from "../../../raft/cpp/cppRpcUtil.js";
 import { MaybeCppPeer } from "../../../raft/cpp/maybeCppPeer.js";
-import { NodeHandshake } from "../../../raft/handshake/nodeHandshake.js";
 import { PeerKind } from "../../../raft/cpp/peerKind.js";
-import { rejectCall } from "../../../rpc/stub.js";
+import { NodeHandshake } from "../../../raft/handshake/nodeHandshake.js";
+import { appendEntriesReplyCodec } from "../../../raft/raftRpcUtil/raftCodec.js";
+import { raftService } from "../../../raft/raftRpcUtil/raftMethods.js";
 import { RpcProvider } from "../../../rpc/rpcProvider.js";
 import { RpcStatus } from "../../../rpc/status.js";
+import { rejectCall } from "../../../rpc/stub.js";
+import { encode } from "../../support/encoding.js";
 import { eventually } from "../../support/eventually.js";
 import { appendEntries, success } from "../core/harness.js";
-import { encode } from "../../support/encoding.js";
 
 /** Tests the detection of C++ and TypeScript peers over real sockets. */
 

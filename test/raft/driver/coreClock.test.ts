@@ -1,6 +1,6 @@
 import { describe, expect, test } from "vitest";
-import { CoreClock } from "../../../raft/driver/coreClock.js";
 import type { RaftEnvironment } from "../../../lib/environment.js";
+import { CoreClock } from "../../../raft/driver/coreClock.js";
 import {
   getAppends,
   maxElectionTimeoutMs,

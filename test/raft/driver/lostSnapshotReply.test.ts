@@ -2,6 +2,7 @@
  * The reply to the last snapshot chunk is lost. The leader must discover that the follower has the snapshot, and the
  * follower must install it only once.
  */
+
 import { beforeEach, expect, it } from "vitest";
 import { eventually } from "../../support/eventually.js";
 import {

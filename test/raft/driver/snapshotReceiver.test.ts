@@ -1,12 +1,12 @@
 import { afterEach, beforeEach, expect, test } from "vitest";
-import { silentLogger } from "../../../lib/logger.js";
 import { realEnvironment } from "../../../lib/environment.js";
-import type { WalPersister } from "../../../raft/persister/walPersister.js";
+import { silentLogger } from "../../../lib/logger.js";
+import type { RaftLog } from "../../../raft/core/raftLog.js";
 import type { InstallSnapshot } from "../../../raft/core/types.js";
 import { SnapshotReceiver } from "../../../raft/driver/snapshotReceiver.js";
+import type { WalPersister } from "../../../raft/persister/walPersister.js";
 import { MemoryDisk } from "../../support/memoryDisk.js";
 import { open, readSnapshot } from "../persister/support.js";
-import type { RaftLog } from "../../../raft/core/raftLog.js";
 
 const withoutLeader = { term: 0, currentLeader: -1, log: { commitIndex: 0 } as RaftLog };
 

@@ -1,10 +1,11 @@
 /** Tests snapshot sending on a leader, against a scripted follower. */
+
 import { setImmediate } from "node:timers/promises";
 import { beforeEach, expect, test } from "vitest";
-import type { InstallSnapshot, InstallSnapshotReply } from "../../../raft/core/types.js";
 import { realEnvironment } from "../../../lib/environment.js";
-import type { RaftPeer } from "../../../raft/raftPeer.js";
+import type { InstallSnapshot, InstallSnapshotReply } from "../../../raft/core/types.js";
 import { SnapshotSender } from "../../../raft/driver/snapshotSender.js";
+import type { RaftPeer } from "../../../raft/raftPeer.js";
 import { eventually } from "../../support/eventually.js";
 import { MemoryDisk } from "../../support/memoryDisk.js";
 import { open, writeSnapshot } from "../persister/support.js";

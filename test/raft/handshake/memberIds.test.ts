@@ -1,19 +1,19 @@
 import { beforeEach, expect, test } from "vitest";
 import { CertificateAuthority, type Issued } from "../../../cli/cert/certificateAuthority.js";
+import { createCluster } from "../../../cluster/identity/bootstrap.js";
 import { silentLogger } from "../../../lib/logger.js";
 import { raftRpc_Stub } from "../../../proto/index.js";
 import { firstMembers, type Member } from "../../../raft/core/members.js";
+import { MemberKey } from "../../../raft/handshake/memberKey.js";
+import { NodeHandshake } from "../../../raft/handshake/nodeHandshake.js";
+import { PeerDirectory } from "../../../raft/handshake/peerDirectory.js";
 import type { Raft } from "../../../raft/raft.js";
 import { RaftRpcUtil } from "../../../raft/raftRpcUtil/raftRpcUtil.js";
 import { RaftService } from "../../../raft/raftRpcUtil/raftService.js";
-import { createCluster } from "../../../cluster/identity/bootstrap.js";
-import { MemberKey } from "../../../raft/handshake/memberKey.js";
-import { PeerDirectory } from "../../../raft/handshake/peerDirectory.js";
-import { NodeHandshake } from "../../../raft/handshake/nodeHandshake.js";
 import type { RpcError } from "../../../rpc/index.js";
 import { getNodeDnsName } from "../../../rpc/tls/tlsDirectory.js";
-import { eventually } from "../../support/eventually.js";
 import { openChannel, serve } from "../../rpc/support.js";
+import { eventually } from "../../support/eventually.js";
 
 /** Over TLS, a node needs its certificate in addition to its member key. */
 

@@ -1,12 +1,12 @@
 import { connect } from "node:net";
 import { describe, expect, test } from "vitest";
 import { silentLogger } from "../../../lib/logger.js";
+import { nodeHandshakeMethods, raftRpc_Stub, raftRpcDescriptor } from "../../../proto/index.js";
 import { firstMembers } from "../../../raft/core/members.js";
 import { MemberKey } from "../../../raft/handshake/memberKey.js";
-import { PeerDirectory } from "../../../raft/handshake/peerDirectory.js";
 import { NodeHandshake, NodeIdentity } from "../../../raft/handshake/nodeHandshake.js";
 import type { NodeHandshakeOptions } from "../../../raft/handshake/nodeHello.js";
-import { nodeHandshakeMethods, raftRpc_Stub, raftRpcDescriptor } from "../../../proto/index.js";
+import { PeerDirectory } from "../../../raft/handshake/peerDirectory.js";
 import {
   RpcProvider,
   RpcStatus,
@@ -17,9 +17,9 @@ import {
   type UnaryChannel,
 } from "../../../rpc/index.js";
 import { callUnary } from "../../../rpc/stub.js";
-import { eventually } from "../../support/eventually.js";
 import { openChannel, rawServer, RawSocket, serve } from "../../rpc/support.js";
 import { closeLater } from "../../support/cleanup.js";
+import { eventually } from "../../support/eventually.js";
 
 function handshakeOf(me: number, more: Partial<NodeHandshakeOptions> = {}): NodeHandshake {
   return new NodeHandshake({ allowPlaintext: true, me, version: "1.2.3", ...more });

@@ -1,4 +1,5 @@
 /** A recovery that fails midway must not affect the next one. */
+
 import { expect, test } from "vitest";
 import { MemoryDisk, type DiskOpName } from "../../support/memoryDisk.js";
 import {

@@ -1,4 +1,5 @@
 /** A reference model of the log, used to verify recovery. */
+
 import type { LogEntry, HardState, SnapshotMeta } from "../../../raft/core/types.js";
 import { outline } from "./support.js";
 

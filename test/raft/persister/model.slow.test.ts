@@ -2,16 +2,17 @@
  * Checks random histories against a model, with crashes that keep any subset of the unsynced data. Recovery must return
  * all acknowledged data, and nothing that was never saved.
  */
-import { setImmediate } from "node:timers/promises";
+
 import assert from "node:assert/strict";
+import { setImmediate } from "node:timers/promises";
 import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import type { SnapshotMeta } from "../../../raft/core/types.js";
 import type { WalPersister } from "../../../raft/persister/walPersister.js";
-import { describeLog, type LogState, matches, nothing, getIntermediateStates } from "./logModel.js";
 import { MemoryDisk } from "../../support/memoryDisk.js";
-import { open, readLog, readSnapshot, writeSnapshot } from "./support.js";
 import { getSampleSize } from "../../support/thorough.js";
+import { describeLog, type LogState, matches, nothing, getIntermediateStates } from "./logModel.js";
+import { open, readLog, readSnapshot, writeSnapshot } from "./support.js";
 
 type Step =
   | {

@@ -1,16 +1,17 @@
 /** Recovery after crashes and corruption. */
+
 import { describe, expect, test, vi } from "vitest";
-import type { LogEntry } from "../../../raft/core/types.js";
 import { putU32 } from "../../../lib/bytes.js";
 import { crc32 } from "../../../lib/crc32.js";
 import { fileFormat } from "../../../lib/files/fileFormat.js";
+import type { LogEntry } from "../../../raft/core/types.js";
 import type { StorageLog } from "../../../raft/persister/log/logRecovery.js";
-import type { WalPersister } from "../../../raft/persister/walPersister.js";
 import {
   segmentHeaderBytes,
   segmentIdentity,
   segmentMarkAt,
 } from "../../../raft/persister/log/segment.js";
+import type { WalPersister } from "../../../raft/persister/walPersister.js";
 import { MemoryDisk } from "../../support/memoryDisk.js";
 import {
   big,

@@ -1,4 +1,5 @@
 import { join } from "node:path";
+import { StorageError } from "../../../lib/files/storageError.js";
 import type { LogEntry, HardState, SnapshotMeta } from "../../../raft/core/types.js";
 import { readRecord, type RecordView } from "../../../raft/persister/log/record.js";
 import {
@@ -6,7 +7,6 @@ import {
   segmentIdentity,
   segmentName,
 } from "../../../raft/persister/log/segment.js";
-import { StorageError } from "../../../lib/files/storageError.js";
 import { WalPersister, type WalPersisterOptions } from "../../../raft/persister/walPersister.js";
 import type { MemoryDisk } from "../../support/memoryDisk.js";
 import { rejectionOf } from "../../support/rejection.js";

@@ -2,7 +2,9 @@ import { stat } from "node:fs/promises";
 import { join } from "node:path";
 import { beforeEach, describe, expect, test } from "vitest";
 import { WalPersister } from "../../../raft/persister/walPersister.js";
+import { patiently } from "../../support/eventually.js";
 import { MemoryDisk } from "../../support/memoryDisk.js";
+import { tempDir } from "../../support/tempDir.js";
 import {
   big,
   directory,
@@ -17,8 +19,6 @@ import {
   segmentPaths,
   writeSnapshot,
 } from "./support.js";
-import { tempDir } from "../../support/tempDir.js";
-import { patiently } from "../../support/eventually.js";
 
 let disk: MemoryDisk;
 beforeEach(() => {

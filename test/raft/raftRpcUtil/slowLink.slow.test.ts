@@ -1,3 +1,4 @@
+import { connect, type Socket } from "node:net";
 import { expect, test } from "vitest";
 import { raftRpc_Stub, raftRpcDescriptor } from "../../../proto/index.js";
 import { NodeHandshake } from "../../../raft/handshake/nodeHandshake.js";
@@ -5,7 +6,6 @@ import type { RpcService } from "../../../rpc/index.js";
 import { SlowLink } from "../../clerk/slowLink.js";
 import { openChannel, rawServer, serve } from "../../rpc/support.js";
 import { closeAfterTest } from "../../support/fixtures.js";
-import { connect, type Socket } from "node:net";
 
 const handshake = (me: number) => new NodeHandshake({ me, allowPlaintext: true });
 const follower: RpcService = {

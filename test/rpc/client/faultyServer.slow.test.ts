@@ -1,10 +1,11 @@
 import { describe, expect, test } from "vitest";
-import { bytes } from "../../support/bytes.js";
 import { RpcReplyHeaderCodec } from "../../../proto/index.js";
-import { GetReplyCodec, kvServerRpc_Stub } from "../../support/kvServerRpc.js";
-import { maxRetiredConnections } from "../../../rpc/mprpcChannel.js";
 import { ByteWriter } from "../../../rpc/byteWriter.js";
 import { goAwayFlag, replyPingFlag } from "../../../rpc/frames/framing.js";
+import { maxRetiredConnections } from "../../../rpc/mprpcChannel.js";
+import { bytes } from "../../support/bytes.js";
+import { encode } from "../../support/encoding.js";
+import { GetReplyCodec, kvServerRpc_Stub } from "../../support/kvServerRpc.js";
 import { bufferBytesInUse } from "../../support/memory.js";
 import {
   closeLater,
@@ -16,7 +17,6 @@ import {
   type RawSocket,
 } from "../support.js";
 import { replyFrame, scriptedServer } from "../wireFrames.js";
-import { encode } from "../../support/encoding.js";
 
 /** Whatever a faulty server does, calls fail with the right status and the client's memory stays bounded. */
 

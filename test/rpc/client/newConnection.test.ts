@@ -1,8 +1,8 @@
 import { describe, expect, test } from "vitest";
-import { bytes } from "../../support/bytes.js";
-import { kvServerRpc_Stub } from "../../support/kvServerRpc.js";
 import type { CallOptions } from "../../../rpc/index.js";
 import { rpcDefaults } from "../../../rpc/options.js";
+import { bytes } from "../../support/bytes.js";
+import { kvServerRpc_Stub } from "../../support/kvServerRpc.js";
 import {
   closeLater,
   connectKv,

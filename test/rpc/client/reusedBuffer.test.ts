@@ -1,10 +1,10 @@
 import { connect, createServer, type Socket } from "node:net";
 import { describe, expect, test } from "vitest";
-import { kvServerRpcMethods } from "../../support/kvServerRpc.js";
 import { MprpcController, type CallOptions, type MprpcChannel } from "../../../rpc/index.js";
 import { callUnary } from "../../../rpc/stub.js";
-import { closeLater, openChannel, startProvider, until } from "../support.js";
+import { kvServerRpcMethods } from "../../support/kvServerRpc.js";
 import { listenOnLoopback } from "../../support/listen.js";
+import { closeLater, openChannel, startProvider, until } from "../support.js";
 
 /** A large request may still be in transit when its call ends, and the application has long reused its buffer. */
 

@@ -1,7 +1,7 @@
 import { describe, expect, test } from "vitest";
+import { MprpcChannel, RpcError, RpcStatus, type ServerAddress } from "../../../rpc/index.js";
 import { bytes } from "../../support/bytes.js";
 import { kvServerRpc_Stub } from "../../support/kvServerRpc.js";
-import { MprpcChannel, RpcError, RpcStatus, type ServerAddress } from "../../../rpc/index.js";
 import { closeLater, deadPort, rawServer, startProvider, text, until } from "../support.js";
 
 const at = (port: number): ServerAddress => ({ host: "127.0.0.1", port });

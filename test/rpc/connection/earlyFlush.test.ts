@@ -1,11 +1,11 @@
-import { connect } from "node:net";
 import { once } from "node:events";
+import { connect } from "node:net";
 import { Worker } from "node:worker_threads";
 import { expect, test, vi } from "vitest";
 import { Connection, flushBytes } from "../../../rpc/connection/connection.js";
 import { rpcDefaults } from "../../../rpc/options.js";
-import { waitTimeoutMs } from "../../support/eventually.js";
 import { closeLater } from "../../support/cleanup.js";
+import { waitTimeoutMs } from "../../support/eventually.js";
 
 const ignored = { onData() {}, onEnd() {}, onClosed() {}, onOutputFull() {} };
 

@@ -1,7 +1,7 @@
 import { expect, test } from "vitest";
 import { noBytes } from "../../../lib/bytes.js";
-import { kvServerRpc_Stub } from "../../support/kvServerRpc.js";
 import { goAwayFlag } from "../../../rpc/frames/framing.js";
+import { kvServerRpc_Stub } from "../../support/kvServerRpc.js";
 import { hold, openChannel, rawClient, startProvider, until } from "../support.js";
 import { kvFrame, replyFrame } from "../wireFrames.js";
 

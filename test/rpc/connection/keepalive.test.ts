@@ -1,6 +1,6 @@
 import { describe, expect, test } from "vitest";
-import { kvServerRpc_Stub } from "../../support/kvServerRpc.js";
 import { pingFlag, pongFlag, replyPingFlag } from "../../../rpc/frames/framing.js";
+import { kvServerRpc_Stub } from "../../support/kvServerRpc.js";
 import { connectKv, hold, openChannel, rawClient, startProvider, until } from "../support.js";
 import { frame, kvFrame, readRequests, replyFrame, scriptedServer } from "../wireFrames.js";
 

@@ -1,7 +1,7 @@
 import { expect, test } from "vitest";
 import { Keepalive, type KeepaliveOwner } from "../../../rpc/connection/keepalive.js";
-import { until } from "../support.js";
 import { closeLater } from "../../support/cleanup.js";
+import { until } from "../support.js";
 
 /** Counts event-loop iterations until it is stopped. */
 function countTicks(): { now: number; stop: () => void } {

@@ -1,4 +1,5 @@
 /** Sends one input to a provider on a new connection, and validates the response. */
+
 import { connect, type Socket } from "node:net";
 import type { Prng } from "../../support/prng.js";
 import { frame } from "../wireFrames.js";

@@ -3,18 +3,19 @@
  * stored in `corpus.json`, so that a seed yields the same input everywhere. `npm run soak -- fuzz --record` regenerates
  * the file.
  */
+
 import { readFileSync, writeFileSync } from "node:fs";
 import { connect, createServer, type Socket } from "node:net";
 import { join } from "node:path";
-import { kvServerRpcMethods, type GetReply } from "../../support/kvServerRpc.js";
+import { toRequestSource } from "../../../rpc/client/requestSource.js";
 import { MprpcChannel, MprpcController, type CallOptions } from "../../../rpc/index.js";
 import { callServerStream } from "../../../rpc/messageStream.js";
 import { callUnary } from "../../../rpc/stub.js";
-import { toRequestSource } from "../../../rpc/client/requestSource.js";
+import { kvServerRpcMethods, type GetReply } from "../../support/kvServerRpc.js";
+import { listenOnLoopback } from "../../support/listen.js";
 import { kvFrame } from "../wireFrames.js";
 import { collectMethod, mirrorMethod, watchMethod } from "./fuzzService.js";
 import { LocalTarget } from "./target.js";
-import { listenOnLoopback } from "../../support/listen.js";
 
 /** Each stream is a list of frames. */
 export interface Corpus {

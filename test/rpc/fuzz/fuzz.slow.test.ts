@@ -1,6 +1,8 @@
 import { expect, test } from "vitest";
-import { ByteWriter } from "../../../rpc/byteWriter.js";
 import { RpcHeaderCodec, type RpcHeader } from "../../../proto/index.js";
+import { ByteWriter } from "../../../rpc/byteWriter.js";
+import { closeLater } from "../../support/cleanup.js";
+import { getSampleSize } from "../../support/thorough.js";
 import { frame, kvFrame, replyFrame } from "../wireFrames.js";
 import { readCorpus } from "./corpus.js";
 import { findFault, predict, isSatisfied } from "./expectation.js";
@@ -8,8 +10,6 @@ import { mutate } from "./mutate.js";
 import { fuzzProvider, inputPrng } from "./providerFuzz.js";
 import { limits, LocalTarget } from "./target.js";
 import { readStream } from "./wireModel.js";
-import { getSampleSize } from "../../support/thorough.js";
-import { closeLater } from "../../support/cleanup.js";
 
 const getArgs = new ByteWriter().byte(0x0a).bytes(Buffer.from("key")).finish();
 const getReply = new ByteWriter()

@@ -1,9 +1,10 @@
 /** Sends mutated ClientHellos, mixed with plaintext requests, to a port that accepts both. */
+
 import { connect as connectTls } from "node:tls";
-import { kvServerRpcMethods } from "../../support/kvServerRpc.js";
 import { MprpcChannel } from "../../../rpc/index.js";
 import { callUnary } from "../../../rpc/stub.js";
 import { TestPki } from "../../support/certificates.js";
+import { kvServerRpcMethods } from "../../support/kvServerRpc.js";
 import { rawClient, rawServer, settled } from "../support.js";
 import { readCorpus } from "./corpus.js";
 import { mutate } from "./mutate.js";

@@ -1,4 +1,5 @@
 /** Sends mutated HTTP/2 to a server. Each input is sent twice: in one write and in chunks. */
+
 import { Setting } from "../../../rpc/http2/frames.js";
 import {
   flag,

@@ -1,4 +1,5 @@
 /** Mutates recorded streams: turns lists of frames into chunks of bytes. */
+
 import type { Prng } from "../../support/prng.js";
 
 /** Each chunk is sent in its own write. */

@@ -1,8 +1,9 @@
 /** Sends batches of inputs to a provider, checking for memory and handler leaks after each batch. */
-import { kvServerRpcMethods } from "../../support/kvServerRpc.js";
+
 import { MprpcChannel } from "../../../rpc/index.js";
 import { callUnary } from "../../../rpc/stub.js";
 import { eventually } from "../../support/eventually.js";
+import { kvServerRpcMethods } from "../../support/kvServerRpc.js";
 import { Prng } from "../../support/prng.js";
 import { attack, type Ending } from "./attack.js";
 import { readCorpus } from "./corpus.js";

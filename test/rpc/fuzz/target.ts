@@ -1,4 +1,5 @@
 /** The fuzzed provider, in this process or in a child process. */
+
 import { fork, type ChildProcess } from "node:child_process";
 import { once } from "node:events";
 import { fileURLToPath } from "node:url";

@@ -1,4 +1,5 @@
 /** Entry point of the `ForkedTarget` child process. */
+
 import { LocalTarget, type TargetCommand } from "./target.js";
 
 const target = await LocalTarget.start();

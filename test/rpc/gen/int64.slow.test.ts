@@ -3,8 +3,8 @@ import protobuf from "protobufjs";
 import { beforeAll, describe, expect, test } from "vitest";
 import { formatValue } from "../../../lib/errors.js";
 import { RpcError } from "../../../rpc/index.js";
-import { getCodec, Protos } from "./support.js";
 import { encode } from "../../support/encoding.js";
+import { getCodec, Protos } from "./support.js";
 
 /** Generates code for one .proto file with both values of --int64, and loads both in one process. */
 

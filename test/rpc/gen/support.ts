@@ -1,8 +1,8 @@
 import { mkdirSync, rmSync, writeFileSync } from "node:fs";
 import { dirname, join, resolve } from "node:path";
 import { afterAll } from "vitest";
-import type { NamedCodec } from "../../../rpc/index.js";
 import { command } from "../../../cli/gen.js";
+import type { NamedCodec } from "../../../rpc/index.js";
 import { runInTerminal, type CommandResult } from "../../support/terminal.js";
 
 /**

@@ -1,4 +1,5 @@
 /** An encoder sends the value that it is given, or throws. */
+
 import { runInNewContext } from "node:vm";
 import { beforeAll, describe, expect, test } from "vitest";
 import { Protos, type AnyMessage } from "./support.js";

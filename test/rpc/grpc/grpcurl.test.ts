@@ -2,10 +2,10 @@ import { describe, expect, test } from "vitest";
 import { GrpcReflection } from "../../../rpc/grpc/index.js";
 import { HealthService, ServingStatus } from "../../../rpc/services/index.js";
 import { waitTimeoutMs } from "../../support/eventually.js";
+import { execute } from "../../support/subprocess.js";
 import { hasTool } from "../../support/tools.js";
 import { sameNamedServices } from "./sameNamedServices.js";
 import { startGrpc } from "./support.js";
-import { execute } from "../../support/subprocess.js";
 
 /** grpcurl discovers and calls services through reflection alone. */
 

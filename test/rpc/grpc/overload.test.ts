@@ -2,6 +2,7 @@ import { once } from "node:events";
 import { connect, type ClientHttp2Stream, type IncomingHttpHeaders } from "node:http2";
 import { describe, expect, test } from "vitest";
 import { KiB, MiB } from "../../../lib/bytes.js";
+import { encodedHeaders } from "../../../rpc/http2/hpackEncoder.js";
 import {
   RpcStatus,
   type Codec,
@@ -9,7 +10,6 @@ import {
   type RpcProviderOptions,
   type RpcService,
 } from "../../../rpc/index.js";
-import { encodedHeaders } from "../../../rpc/http2/hpackEncoder.js";
 import { rpcLimits } from "../../../rpc/options.js";
 import { flag, frame, FrameClient, type, uint32 } from "../http2/support.js";
 import { closeLater, deferred, settled, until } from "../support.js";

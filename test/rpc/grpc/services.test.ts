@@ -1,8 +1,8 @@
 import protobuf from "protobufjs";
 import descriptor from "protobufjs/ext/descriptor.js";
 import { expect, test } from "vitest";
-import { GrpcReflection } from "../../../rpc/grpc/index.js";
 import { ByteWriter } from "../../../rpc/byteWriter.js";
+import { GrpcReflection } from "../../../rpc/grpc/index.js";
 import type {
   ServerReflectionRequest,
   ServerReflectionResponse,

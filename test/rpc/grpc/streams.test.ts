@@ -1,9 +1,9 @@
 import { once } from "node:events";
-import { bytes } from "../../support/bytes.js";
 import { connect } from "node:http2";
 import { createConnection } from "node:net";
 import { status } from "@grpc/grpc-js";
 import { expect, test } from "vitest";
+import { bytes } from "../../support/bytes.js";
 import { joinMethod, keys, Upload, type Texts } from "../requestSupport.js";
 import { endless, Feed, texts, watchMethod } from "../streamSupport.js";
 import { closeLater, deferred, settled, until } from "../support.js";

@@ -22,9 +22,9 @@ import {
   type RpcProviderOptions,
   type RpcService,
 } from "../../../rpc/index.js";
+import { encode } from "../../support/encoding.js";
 import type { GetReply } from "../../support/kvServerRpc.js";
 import { closeLater, TestService, text, until } from "../support.js";
-import { encode } from "../../support/encoding.js";
 
 /** Serves `service` over gRPC only. */
 export async function startGrpc<Service extends RpcService = TestService>(

@@ -1,10 +1,10 @@
 import { credentials, status } from "@grpc/grpc-js";
 import { describe, expect, test } from "vitest";
-import { kvServerRpcMethods } from "../../support/kvServerRpc.js";
 import type { PeerIdentity, ServerTlsOptions } from "../../../rpc/index.js";
 import { hasOpenssl, type Identity } from "../../support/certificates.js";
-import { GrpcClient, startGrpc } from "./support.js";
 import { sharePki } from "../../support/fixtures.js";
+import { kvServerRpcMethods } from "../../support/kvServerRpc.js";
+import { GrpcClient, startGrpc } from "./support.js";
 
 const { Get } = kvServerRpcMethods;
 const service = "raftKVRpcProctoc.kvServerRpc";

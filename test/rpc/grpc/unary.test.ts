@@ -1,14 +1,14 @@
 import { connect } from "node:http2";
-import { bytes } from "../../support/bytes.js";
 import { createConnection } from "node:net";
 import { Metadata, status, type ServiceError } from "@grpc/grpc-js";
 import protobuf from "protobufjs/minimal.js";
 import { expect, test } from "vitest";
-import { GetArgsCodec, kvServerRpc_Stub, kvServerRpcMethods } from "../../support/kvServerRpc.js";
 import { detail, RpcError, RpcStatus } from "../../../rpc/index.js";
+import { bytes } from "../../support/bytes.js";
+import { GetArgsCodec, kvServerRpc_Stub, kvServerRpcMethods } from "../../support/kvServerRpc.js";
+import { rejectionOf } from "../../support/rejection.js";
 import { hold, openChannel, settled, TestService, text, until } from "../support.js";
 import { GrpcClient, postTo, startGrpc } from "./support.js";
-import { rejectionOf } from "../../support/rejection.js";
 
 const { Get } = kvServerRpcMethods;
 const service = "raftKVRpcProctoc.kvServerRpc";

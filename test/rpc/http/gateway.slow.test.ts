@@ -1,19 +1,19 @@
 import { once } from "node:events";
-import { bytes } from "../../support/bytes.js";
 import { connect, type ClientHttp2Stream } from "node:http2";
 import { credentials } from "@grpc/grpc-js";
 import { describe, expect, test, vi } from "vitest";
 import { KVMethods } from "../../../kvserver/api/etcd/gen/services.js";
+import { realEnvironment } from "../../../lib/environment.js";
+import { scheduler } from "../../../rpc/connection/threadScheduler.js";
 import { HttpError } from "../../../rpc/grpc/index.js";
 import { RpcError, RpcStatus, type MprpcController } from "../../../rpc/index.js";
+import { bytes } from "../../support/bytes.js";
 import { hasOpenssl } from "../../support/certificates.js";
 import { sharePki } from "../../support/fixtures.js";
 import { openHttp, requestHttp, type HttpOptions } from "../../support/httpClient.js";
 import { GrpcClient } from "../grpc/support.js";
 import { closeLater, deferred, rawClient, settled, text, until } from "../support.js";
 import { start, waitForCancel } from "./support.js";
-import { realEnvironment } from "../../../lib/environment.js";
-import { scheduler } from "../../../rpc/connection/threadScheduler.js";
 
 const cancel = (id: number): string => `{"cancel_request":{"watch_id":${id}}}`;
 const toBase64 = (value: Uint8Array): string => Buffer.from(value).toString("base64");

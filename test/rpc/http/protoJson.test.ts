@@ -1,4 +1,5 @@
 /** Large messages are translated piecewise. These tests compare that with protobufjs, which does it in one step. */
+
 import fc from "fast-check";
 import protojson from "protobufjs/ext/protojson.js";
 import { expect, test } from "vitest";

@@ -1,6 +1,6 @@
-import { buffer } from "node:stream/consumers";
 import { once } from "node:events";
 import { connect, type ClientHttp2Session } from "node:http2";
+import { buffer } from "node:stream/consumers";
 import { expect, test } from "vitest";
 import { Prng } from "../../support/prng.js";
 import { closeLater } from "../support.js";

@@ -1,4 +1,5 @@
 /** Compares the JSON mapping with that of @bufbuild/protobuf. */
+
 import * as buf from "@bufbuild/protobuf";
 import { FileDescriptorSetSchema } from "@bufbuild/protobuf/wkt";
 import fc from "fast-check";

@@ -1,5 +1,4 @@
 import { once } from "node:events";
-import { bytes } from "../../support/bytes.js";
 import { connect, type ClientHttp2Session, type IncomingHttpHeaders } from "node:http2";
 import { describe, expect, test } from "vitest";
 import { KiB, MiB } from "../../../lib/bytes.js";
@@ -15,6 +14,7 @@ import {
   type RpcService,
 } from "../../../rpc/index.js";
 import { unauthenticatedLimits } from "../../../rpc/server/admission.js";
+import { bytes } from "../../support/bytes.js";
 import { encode } from "../../support/encoding.js";
 import { framed, postTo } from "../grpc/support.js";
 import { closeLater, rawClient, serve, settled, until, type RawSocket } from "../support.js";

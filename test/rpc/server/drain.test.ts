@@ -1,8 +1,8 @@
 import { describe, expect, test } from "vitest";
+import { goAwayFlag, rejectedFlag } from "../../../rpc/frames/framing.js";
+import { MprpcController, RpcStatus } from "../../../rpc/index.js";
 import { bytes } from "../../support/bytes.js";
 import { kvServerRpc_Stub } from "../../support/kvServerRpc.js";
-import { MprpcController, RpcStatus } from "../../../rpc/index.js";
-import { goAwayFlag, rejectedFlag } from "../../../rpc/frames/framing.js";
 import { connectKv, hold, openChannel, settled, startProvider, text, until } from "../support.js";
 import { replyFrame, scriptedServer } from "../wireFrames.js";
 

@@ -1,7 +1,7 @@
 import { expect, test } from "vitest";
-import { bytes } from "../../support/bytes.js";
 import type { RpcProvider } from "../../../rpc/rpcProvider.js";
 import { maxRequestsPerTick } from "../../../rpc/server/serverConnection.js";
+import { bytes } from "../../support/bytes.js";
 import {
   rawClient,
   type RawSocket,

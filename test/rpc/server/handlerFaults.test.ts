@@ -1,6 +1,6 @@
 import { describe, expect, test } from "vitest";
-import { kvServerRpc_Stub } from "../../support/kvServerRpc.js";
 import { RpcError, RpcStatus, type MprpcController } from "../../../rpc/index.js";
+import { kvServerRpc_Stub } from "../../support/kvServerRpc.js";
 import { openChannel, startProvider } from "../support.js";
 
 /**

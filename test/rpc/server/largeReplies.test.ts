@@ -1,13 +1,13 @@
 import { connect, constants, type ClientHttp2Stream } from "node:http2";
 import { describe, expect, it } from "vitest";
 import { MiB } from "../../../lib/bytes.js";
+import { ByteWriter } from "../../../rpc/byteWriter.js";
 import { RequestFramer } from "../../../rpc/frames/framing.js";
 import { GrpcServer } from "../../../rpc/grpc/index.js";
 import type { Codec, Interceptor, MethodDescriptor, RpcService } from "../../../rpc/index.js";
-import { ByteWriter } from "../../../rpc/byteWriter.js";
+import { interceptService } from "../../../rpc/server/interceptService.js";
 import { framed, postTo } from "../grpc/support.js";
 import { closeLater, rawClient, serve, settled, until } from "../support.js";
-import { interceptService } from "../../../rpc/server/interceptService.js";
 
 /** The request is the reply's size in MiB. The reply is made of borrowed chunks. */
 const chunk = Buffer.alloc(MiB, 7);

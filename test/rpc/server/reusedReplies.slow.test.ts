@@ -1,6 +1,6 @@
 /** A call sends the reply that its handler gave it, whatever the handler does with that memory afterwards. */
+
 import { afterEach, describe, expect, test } from "vitest";
-import { bytes } from "../../support/bytes.js";
 import { KiB } from "../../../lib/bytes.js";
 import { GrpcServer } from "../../../rpc/grpc/index.js";
 import type {
@@ -12,6 +12,7 @@ import type {
 import { callServerStream } from "../../../rpc/messageStream.js";
 import { deferredReplyLimits } from "../../../rpc/server/deferredReply.js";
 import { callUnary } from "../../../rpc/stub.js";
+import { bytes } from "../../support/bytes.js";
 import { encode } from "../../support/encoding.js";
 import { GetReplyCodec } from "../../support/kvServerRpc.js";
 import { channelTypes, grpcJsType, startAllKinds } from "../channelTypes.js";

@@ -1,7 +1,7 @@
 import { expect, test } from "vitest";
+import { RpcError, RpcStatus, type Interceptor } from "../../../rpc/index.js";
 import { bytes } from "../../support/bytes.js";
 import type { GetReply } from "../../support/kvServerRpc.js";
-import { RpcError, RpcStatus, type Interceptor } from "../../../rpc/index.js";
 import { collect, startFeed, texts, watch } from "../streamSupport.js";
 import { openChannel, startProvider, TestService, text } from "../support.js";
 

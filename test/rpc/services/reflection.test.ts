@@ -1,10 +1,10 @@
 import protobuf from "protobufjs";
 import descriptor from "protobufjs/ext/descriptor.js";
 import { expect, test } from "vitest";
-import { HealthService, ReflectionService } from "../../../rpc/services/index.js";
 import { Reflection_Stub } from "../../../rpc/services/gen/services.js";
-import { serve, TestService } from "../support.js";
+import { HealthService, ReflectionService } from "../../../rpc/services/index.js";
 import { Feed } from "../streamSupport.js";
+import { serve, TestService } from "../support.js";
 
 async function start(): Promise<Reflection_Stub> {
   const { provider, channel } = await serve([new TestService(), new HealthService()]);

@@ -1,4 +1,5 @@
 /** Options that are written by habit from grpc-js or `node:tls` must not turn a check off. */
+
 import { runInNewContext } from "node:vm";
 import { describe, expect, test } from "vitest";
 import { Clerk } from "../../../clerk/index.js";

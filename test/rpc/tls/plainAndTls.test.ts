@@ -1,9 +1,10 @@
 import { describe, expect, test } from "vitest";
-import { bytes } from "../../support/bytes.js";
-import { kvServerRpc_Stub } from "../../support/kvServerRpc.js";
 import type { CallOrigin } from "../../../rpc/index.js";
+import { bytes } from "../../support/bytes.js";
 import { hasOpenssl } from "../../support/certificates.js";
 import { eventually } from "../../support/eventually.js";
+import { sharePki } from "../../support/fixtures.js";
+import { kvServerRpc_Stub } from "../../support/kvServerRpc.js";
 import {
   connectKv,
   openChannel,
@@ -15,7 +16,6 @@ import {
   until,
 } from "../support.js";
 import { kvFrame } from "../wireFrames.js";
-import { sharePki } from "../../support/fixtures.js";
 
 /** A port that accepts both TLS and plaintext clients, and a client that tries both. */
 

@@ -1,8 +1,8 @@
 import { X509Certificate } from "node:crypto";
 import { describe, expect, test } from "vitest";
-import { kvServerRpc_Stub } from "../../support/kvServerRpc.js";
 import type { ClientTlsOptions, TlsCredentials } from "../../../rpc/index.js";
 import { createSecretTls, type SharedSecret } from "../../../rpc/tls/sharedSecret.js";
+import { kvServerRpc_Stub } from "../../support/kvServerRpc.js";
 import { openChannel, startProvider, until } from "../support.js";
 
 const [first, second] = ["8c1f0a7d52e94b36a0d17b3e9f5c2a48", "5e2b9c40f7a3168de4b70c9a2f6d1385"];

@@ -1,12 +1,12 @@
 import { mkdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { describe, expect, test } from "vitest";
-import { kvServerRpc_Stub } from "../../support/kvServerRpc.js";
 import { RpcProvider, TlsFiles, type TlsCredentials, type TlsSource } from "../../../rpc/index.js";
 import { hasOpenssl, TestCa } from "../../support/certificates.js";
-import { connectKv, openChannel, rawClient, startProvider, until } from "../support.js";
-import { sharePki } from "../../support/fixtures.js";
 import { closeLater } from "../../support/cleanup.js";
+import { sharePki } from "../../support/fixtures.js";
+import { kvServerRpc_Stub } from "../../support/kvServerRpc.js";
+import { connectKv, openChannel, rawClient, startProvider, until } from "../support.js";
 
 /** The errors that a provider and a channel report for invalid credentials. */
 

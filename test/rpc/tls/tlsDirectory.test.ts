@@ -1,7 +1,6 @@
 import { copyFileSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from "vitest";
-import { kvServerRpc_Stub } from "../../support/kvServerRpc.js";
 import { createClientTlsOptions, type PeerIdentity } from "../../../rpc/index.js";
 import {
   anyNodeName,
@@ -11,8 +10,9 @@ import {
   tlsDirectory,
 } from "../../../rpc/tls/tlsDirectory.js";
 import { hasOpenssl, TestCa, type Identity } from "../../support/certificates.js";
-import { connectKv, openChannel, startProvider } from "../support.js";
 import { closeLater } from "../../support/cleanup.js";
+import { kvServerRpc_Stub } from "../../support/kvServerRpc.js";
+import { connectKv, openChannel, startProvider } from "../support.js";
 
 const id = "0123456789abcdef0123456789abcdef";
 const dayMs = 24 * 60 * 60 * 1000;

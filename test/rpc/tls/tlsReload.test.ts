@@ -1,13 +1,13 @@
 import { copyFileSync, writeFileSync } from "node:fs";
-import { bytes } from "../../support/bytes.js";
 import { join } from "node:path";
 import { connect as connectTls } from "node:tls";
 import { describe, expect, test } from "vitest";
-import { kvServerRpc_Stub } from "../../support/kvServerRpc.js";
 import { TlsFiles } from "../../../rpc/index.js";
+import { bytes } from "../../support/bytes.js";
 import { hasOpenssl, type Identity } from "../../support/certificates.js";
-import { connectKv, hold, openChannel, startProvider, text, until } from "../support.js";
 import { sharePki } from "../../support/fixtures.js";
+import { kvServerRpc_Stub } from "../../support/kvServerRpc.js";
+import { connectKv, hold, openChannel, startProvider, text, until } from "../support.js";
 
 const pki = sharePki();
 

@@ -1,8 +1,9 @@
 import { describe, expect, test } from "vitest";
-import { bytes } from "../../support/bytes.js";
 import { RpcHeaderCodec, type RpcHeader } from "../../../proto/index.js";
-import { GetReplyCodec, type GetReply } from "../../support/kvServerRpc.js";
 import { MprpcController, RpcStatus } from "../../../rpc/index.js";
+import { bytes } from "../../support/bytes.js";
+import { encode } from "../../support/encoding.js";
+import { GetReplyCodec, type GetReply } from "../../support/kvServerRpc.js";
 import {
   connectKv,
   rawServer,
@@ -12,7 +13,6 @@ import {
   type RawServer,
   type RawSocket,
 } from "../support.js";
-import { encode } from "../../support/encoding.js";
 
 function reply(value: string): Buffer {
   return encode(GetReplyCodec, { Err: bytes("OK"), Value: bytes(value) });

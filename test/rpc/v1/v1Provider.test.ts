@@ -1,17 +1,18 @@
 import { readFileSync } from "node:fs";
-import { bytes } from "../../support/bytes.js";
 import { Socket } from "node:net";
 import { afterEach, describe, expect, test, vi } from "vitest";
 import { noBytes } from "../../../lib/bytes.js";
+import { ByteWriter } from "../../../rpc/byteWriter.js";
+import { RpcError, RpcStatus } from "../../../rpc/index.js";
+import { v1ReplyGapMs } from "../../../rpc/v1/v1Connection.js";
+import { bytes } from "../../support/bytes.js";
+import { encode } from "../../support/encoding.js";
 import {
   GetReplyCodec,
   PutAppendArgsCodec,
   type GetArgs,
   type PutAppendArgs,
 } from "../../support/kvServerRpc.js";
-import { RpcError, RpcStatus } from "../../../rpc/index.js";
-import { ByteWriter } from "../../../rpc/byteWriter.js";
-import { v1ReplyGapMs } from "../../../rpc/v1/v1Connection.js";
 import {
   hold,
   deferred,
@@ -24,7 +25,6 @@ import {
   throwSecret,
 } from "../support.js";
 import { getFrame, frame, kvFrame } from "../wireFrames.js";
-import { encode } from "../../support/encoding.js";
 
 afterEach(() => void vi.restoreAllMocks());
 

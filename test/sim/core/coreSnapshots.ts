@@ -5,12 +5,12 @@ import type {
   SnapshotMeta,
   SnapshotTransfer,
 } from "../../../raft/core/index.js";
+import { getSnapshotMeta } from "../../../raft/driver/snapshotReceiver.js";
+import type { DurableState, SnapshotImage } from "../durableState.js";
 import type { ChainMachine } from "./chainMachine.js";
 import type { CoreTuning } from "./coreTuning.js";
-import type { DurableState, SnapshotImage } from "../durableState.js";
 import type { SimDisk } from "./simDisk.js";
 import type { Served, SimRpc } from "./simRpc.js";
-import { getSnapshotMeta } from "../../../raft/driver/snapshotReceiver.js";
 
 /** The subset of `CoreNode` that `CoreSnapshots` uses. */
 export interface SnapshotNode {

@@ -1,6 +1,6 @@
 import { describe, expect, test } from "vitest";
-import { startCores, type CoreCluster } from "./cores.js";
 import type { CoreNode } from "./coreNode.js";
+import { startCores, type CoreCluster } from "./cores.js";
 import { steadyTuning } from "./coreTuning.js";
 
 /* Liveness tests, which complement the safety invariants. Each scenario injects one persistent fault. */

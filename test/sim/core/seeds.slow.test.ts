@@ -1,8 +1,8 @@
 import { describe, expect, test } from "vitest";
+import { getSampleSize } from "../../support/thorough.js";
 import { SimCluster } from "../simCluster.js";
 import { Cores } from "./cores.js";
 import { leaseTuning, memberTuning, type CoreTuning } from "./coreTuning.js";
-import { getSampleSize } from "../../support/thorough.js";
 
 /** Use `npm run sim -- --core` to run more seeds. */
 const maxSeeds = getSampleSize(100);

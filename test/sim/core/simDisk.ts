@@ -1,6 +1,6 @@
-import type { DurableState, LogWrite, SnapshotImage } from "../durableState.js";
 import type { Prng } from "../../support/prng.js";
 import type { VirtualClock } from "../../support/virtualClock.js";
+import type { DurableState, LogWrite, SnapshotImage } from "../durableState.js";
 
 export interface DiskTuning {
   readonly minSyncMs: number;

@@ -1,6 +1,6 @@
-import type { SimNetwork } from "../network.js";
 import type { Prng } from "../../support/prng.js";
 import type { VirtualClock } from "../../support/virtualClock.js";
+import type { SimNetwork } from "../network.js";
 
 export interface RpcTuning {
   readonly timeoutMs: number;

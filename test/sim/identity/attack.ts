@@ -1,14 +1,14 @@
 import { noBytes } from "../../../lib/bytes.js";
 import { nativeVersion } from "../../../raft/core/clusterVersions.js";
 import { firstMembers, type Members } from "../../../raft/core/members.js";
-import { RaftRpcUtil } from "../../../raft/raftRpcUtil/raftRpcUtil.js";
 import { MemberKey } from "../../../raft/handshake/memberKey.js";
 import { NodeHandshake } from "../../../raft/handshake/nodeHandshake.js";
 import { PeerDirectory } from "../../../raft/handshake/peerDirectory.js";
+import { RaftRpcUtil } from "../../../raft/raftRpcUtil/raftRpcUtil.js";
 import type { ChannelCredentials } from "../../../rpc/authentication.js";
 import { port, toHostName } from "../sockets/simTcp.js";
-import type { Directory } from "./histories.js";
 import { toAddress, type MachineContext } from "./context.js";
+import type { Directory } from "./histories.js";
 import type { Machine } from "./machine.js";
 
 /**

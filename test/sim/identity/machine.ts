@@ -1,3 +1,5 @@
+import { RemovedError } from "../../../cluster/node/removedError.js";
+import { SplitBrainError } from "../../../lib/splitBrainError.js";
 import { MemoryDisk } from "../../support/memoryDisk.js";
 import { DurableState } from "../durableState.js";
 import type { Invariants } from "../invariants.js";
@@ -5,8 +7,6 @@ import type { SimNode } from "../nodeKind.js";
 import type { MachineContext, Setup } from "./context.js";
 import { check, type Directory } from "./histories.js";
 import { MachineProcess } from "./machineProcess.js";
-import { RemovedError } from "../../../cluster/node/removedError.js";
-import { SplitBrainError } from "../../../lib/splitBrainError.js";
 
 /** A machine with a fixed address. Over time it can hold different disks, member IDs and clusters. */
 export class Machine implements SimNode {

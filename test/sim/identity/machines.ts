@@ -1,6 +1,6 @@
-import { getVoterIds, type Member, type Members } from "../../../raft/core/members.js";
-import { Configuration } from "../../../raft/core/configuration.js";
 import { mprpc } from "../../../proto/index.js";
+import { Configuration } from "../../../raft/core/configuration.js";
+import { getVoterIds, type Member, type Members } from "../../../raft/core/members.js";
 import { MprpcController } from "../../../rpc/mprpcController.js";
 import type { Prng } from "../../support/prng.js";
 import { drawFaults } from "../faults.js";
@@ -11,8 +11,8 @@ import type { SimCluster } from "../simCluster.js";
 import { SimTcp, toEndpoint, type SimProcess } from "../sockets/simTcp.js";
 import { VirtualNode } from "../sockets/virtualNode.js";
 import { attack } from "./attack.js";
-import { check, Histories, type History } from "./histories.js";
 import { toAddress, type MachineContext, type Setup } from "./context.js";
+import { check, Histories, type History } from "./histories.js";
 import { Machine } from "./machine.js";
 import { restore, takeBackup, type Backup } from "./restore.js";
 import { seedCrypto } from "./seededCrypto.js";

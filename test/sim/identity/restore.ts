@@ -1,9 +1,9 @@
 import { writeNewCluster, type ClusterSeed } from "../../../cluster/backup/newCluster.js";
-import { kvFormat } from "../../../kvserver/backup/kvFormat.js";
 import { getMemberFilePath, readMemberFile } from "../../../cluster/identity/memberFile.js";
+import { kvFormat } from "../../../kvserver/backup/kvFormat.js";
 import { MemoryDisk } from "../../support/memoryDisk.js";
-import type { History } from "./histories.js";
 import { toAddress, type MachineContext, type Setup } from "./context.js";
+import type { History } from "./histories.js";
 import type { Machine } from "./machine.js";
 import { dataDir, settings } from "./machineProcess.js";
 

@@ -1,4 +1,5 @@
 /** The guarantees of a queue, as rules about what its producers and handlers have observed. */
+
 import type { Job } from "../../../clerk/recipes/index.js";
 import { getErrorCode } from "../../../lib/errors.js";
 import type { AppProcess } from "./appProcess.js";
@@ -12,7 +13,14 @@ export interface Limits {
 }
 
 export type Behavior =
-  "works" | "is slow" | "throws" | "gives up" | "hangs" | "ignores" | "blocks" | "kills";
+  | "works"
+  | "is slow"
+  | "throws"
+  | "gives up"
+  | "hangs"
+  | "ignores"
+  | "blocks"
+  | "kills";
 
 export interface JobRecord {
   /** Unique, unlike the job's ID. */

@@ -1,4 +1,5 @@
 /** The rule of progress: in a healthy cluster, an instance that could start a job or a tick does so soon. */
+
 import { getId, isDelayed, parsePosition, prefixes } from "../../../clerk/recipes/queueKeys.js";
 import type { AppProcess } from "./appProcess.js";
 import { patiently, slackMs, type RecipeContext } from "./context.js";

@@ -11,8 +11,8 @@ import {
   threadRpcOptions,
 } from "../../../embed/portSocket.js";
 import { delay, type RaftEnvironment } from "../../../lib/environment.js";
-import { silentLogger } from "../../../lib/logger.js";
 import type { StorageFs } from "../../../lib/files/storageFs.js";
+import { silentLogger } from "../../../lib/logger.js";
 import { firstMembers } from "../../../raft/core/members.js";
 import { RpcProvider } from "../../../rpc/rpcProvider.js";
 import { toAddress, type MachineContext } from "../identity/context.js";

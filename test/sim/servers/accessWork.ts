@@ -1,11 +1,11 @@
+import { ClerkError } from "../../../clerk/clerkError.js";
+import type { KvStateMachine } from "../../../kvserver/state/kvStateMachine.js";
 import { decodeDocument } from "../../../kvserver/state/users/accessDocument.js";
 import { UserPrincipal } from "../../../kvserver/state/users/clients.js";
 import { Users } from "../../../kvserver/state/users/users.js";
-import type { KvStateMachine } from "../../../kvserver/state/kvStateMachine.js";
-import { ClerkError } from "../../../clerk/clerkError.js";
 import { AccessMethods, type mprpc } from "../../../proto/index.js";
-import { callUnary } from "../../../rpc/stub.js";
 import { RpcError, RpcStatus } from "../../../rpc/status.js";
+import { callUnary } from "../../../rpc/stub.js";
 import type { Prng } from "../../support/prng.js";
 import { SimChannel } from "./simChannel.js";
 import type { ServerContext, SimServer } from "./simServer.js";

@@ -1,9 +1,9 @@
 import { describe, expect, test } from "vitest";
 import { sampleCases } from "../../support/thorough.js";
-import { faultKinds } from "./serverTuning.js";
 import { sameMembers } from "../memberChanges.js";
 import { SimCluster } from "../simCluster.js";
 import { Servers } from "./servers.js";
+import { faultKinds } from "./serverTuning.js";
 
 /* Tests each fault kind in isolation: it must occur several times, and the cluster must recover. */
 

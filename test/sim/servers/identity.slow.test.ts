@@ -1,8 +1,8 @@
 import { describe, expect, test } from "vitest";
 import { getSampleSize, sampleCases } from "../../support/thorough.js";
 import { Machines } from "../identity/machines.js";
-import { SimCluster } from "../simCluster.js";
 import { reliableNetwork } from "../network.js";
+import { SimCluster } from "../simCluster.js";
 
 interface Mix {
   readonly name: string;

@@ -1,5 +1,4 @@
 import { afterEach, expect, test, vi } from "vitest";
-import { bytes } from "../../support/bytes.js";
 import { leaseKind } from "../../../kvserver/state/log/entries.js";
 import {
   OperationKind,
@@ -12,6 +11,7 @@ import { keepAliveMethod, readMethod, writeMethod } from "../../../proto/keyValu
 import { replicated } from "../../../proto/limits.js";
 import { nativeVersion } from "../../../raft/core/clusterVersions.js";
 import { Raft } from "../../../raft/raft.js";
+import { bytes } from "../../support/bytes.js";
 import { encode } from "../../support/encoding.js";
 import { drainCursor } from "../../support/modelStore.js";
 import type { Prng } from "../../support/prng.js";

@@ -1,9 +1,9 @@
 import { describe, expect, test } from "vitest";
+import { getSampleSize } from "../../support/thorough.js";
 import { reliableNetwork } from "../network.js";
 import { SimCluster } from "../simCluster.js";
 import { Servers } from "./servers.js";
 import { faultKinds, plainClients } from "./serverTuning.js";
-import { getSampleSize } from "../../support/thorough.js";
 
 /* Clients compete for a lock under all fault kinds. `LockReferee` and the history checkers verify mutual exclusion. */
 

@@ -1,8 +1,8 @@
 import { expect, test } from "vitest";
+import { getSampleSize } from "../../support/thorough.js";
 import type { MemberTuning } from "../nodeKind.js";
 import { SimCluster } from "../simCluster.js";
 import { Servers } from "./servers.js";
-import { getSampleSize } from "../../support/thorough.js";
 
 const minRuns = getSampleSize(15);
 const maxRuns = 15;

@@ -1,7 +1,7 @@
 import { describe, expect, test } from "vitest";
+import { getSampleSize } from "../../support/thorough.js";
 import { SimCluster } from "../simCluster.js";
 import { Servers } from "./servers.js";
-import { getSampleSize } from "../../support/thorough.js";
 
 /** Use `npm run sim` to run more seeds. */
 const seeds = Array.from({ length: getSampleSize(25) }, (_, at) => at + 1);

@@ -1,11 +1,11 @@
 import type { KvOptions } from "../../../kvserver/options.js";
 import { raftDefaults, type RaftOptions } from "../../../raft/options.js";
+import type { Prng } from "../../support/prng.js";
+import { drawFaults } from "../faults.js";
 import { sameMembers } from "../memberChanges.js";
 import type { NetworkTuning } from "../network.js";
 import { tightBoundPpm } from "../nodeClock.js";
-import { drawFaults } from "../faults.js";
 import type { ClusterTuning, MemberTuning } from "../nodeKind.js";
-import type { Prng } from "../../support/prng.js";
 import type { LinkTuning } from "../sockets/simTcp.js";
 
 /** Highest cluster version that any simulated binary supports. */

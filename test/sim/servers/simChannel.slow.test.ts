@@ -1,11 +1,11 @@
 import { describe, expect, test } from "vitest";
 import { kvServerRpcMethods } from "../../../proto/index.js";
-import { raftKVRpcProctoc } from "../../support/kvServerRpc.js";
 import { MprpcController } from "../../../rpc/mprpcController.js";
 import { RpcStatus } from "../../../rpc/status.js";
-import { reliableNetwork, SimNetwork } from "../network.js";
+import { raftKVRpcProctoc } from "../../support/kvServerRpc.js";
 import { Prng } from "../../support/prng.js";
 import { VirtualClock } from "../../support/virtualClock.js";
+import { reliableNetwork, SimNetwork } from "../network.js";
 import { encoded, SimChannel, type Respond } from "./simChannel.js";
 
 type Responder = (respond: Respond) => void;

@@ -5,8 +5,8 @@ import { ByteWriter } from "../../../rpc/byteWriter.js";
 import type { MprpcController } from "../../../rpc/mprpcController.js";
 import type { MethodDescriptor, StreamFlow, StreamSink } from "../../../rpc/service.js";
 import { RpcStatus, type ErrorDetail } from "../../../rpc/status.js";
-import type { SimNetwork } from "../network.js";
 import type { VirtualClock } from "../../support/virtualClock.js";
+import type { SimNetwork } from "../network.js";
 
 /** Responds with an encoded reply, or with a status if `reply` is null. */
 export type Respond = (

@@ -1,16 +1,17 @@
 import { Clerk, type ClerkSettings } from "../../../clerk/clerk.js";
-import { clerkDefaults, clerkLimits } from "../../../clerk/options.js";
-import { FallbackChannel } from "../../../embed/fallbackChannel.js";
-import { localAddress } from "../../../embed/localClerk.js";
-import { formatAddress } from "../../../lib/address.js";
-import type { ClerkEnvironment } from "../../../lib/environment.js";
 import { ClerkError } from "../../../clerk/clerkError.js";
+import { bytes as binary } from "../../../clerk/codecs.js";
+import { clerkDefaults, clerkLimits } from "../../../clerk/options.js";
 import { RaftServerRpcUtil, type ServerChannel } from "../../../clerk/raftServerRpcUtil.js";
 import type { ServerNode, ServerReply } from "../../../clerk/serverNode.js";
+import { FallbackChannel } from "../../../embed/fallbackChannel.js";
+import { localAddress } from "../../../embed/localClerk.js";
 import { UserPrincipal } from "../../../kvserver/state/users/clients.js";
-import { Outcome, type KvReply } from "../../../proto/keyValue.js";
+import { formatAddress } from "../../../lib/address.js";
+import type { ClerkEnvironment } from "../../../lib/environment.js";
 import { Err, readErr } from "../../../proto/err.js";
 import type { mprpc } from "../../../proto/index.js";
+import { Outcome, type KvReply } from "../../../proto/keyValue.js";
 import { MprpcChannel } from "../../../rpc/index.js";
 import { rpcDefaults } from "../../../rpc/options.js";
 import type { HistoryRecorder, OperationCall } from "../../support/linearizability/index.js";
@@ -26,7 +27,6 @@ import type { ServerContext, SimServer } from "./simServer.js";
 import { SimStream } from "./simStream.js";
 import { SimWatcher } from "./simWatcher.js";
 import { StoreWork } from "./storeWork.js";
-import { bytes as binary } from "../../../clerk/codecs.js";
 
 type MemberList = mprpc.cluster.v1.MemberList;
 
@@ -361,8 +361,8 @@ export class SimClient {
 
   /** `get`, `put` and `append` are for scripted scenarios. They throw ClerkError on failure. */
   get(key: string): Promise<string | undefined> {
-    return this.#perform({ client: this.#name, kind: "get", key: Buffer.from(key) }).then(
-      (value) => (value === undefined ? value : Buffer.from(value).toString()),
+    return this.#perform({ client: this.#name, kind: "get", key: Buffer.from(key) }).then((value) =>
+      value === undefined ? value : Buffer.from(value).toString(),
     );
   }
 

@@ -6,13 +6,13 @@ import type {
   RequestVote,
   TimeoutNow,
 } from "../../../raft/core/types.js";
+import type { RaftPeer } from "../../../raft/raftPeer.js";
 import {
   fromSnapshotRequest,
   fromSnapshotResponse,
   fromVoteArgs,
   fromVoteReply,
 } from "../../../raft/raftRpcUtil/raftMethods.js";
-import type { RaftPeer } from "../../../raft/raftPeer.js";
 import type { MethodDescriptor } from "../../../rpc/service.js";
 
 type Request = AppendEntries | RequestVote | InstallSnapshot | TimeoutNow;

@@ -1,7 +1,7 @@
 import { describe, expect, test, vi } from "vitest";
-import { reliableNetwork, SimNetwork } from "../network.js";
 import { Prng } from "../../support/prng.js";
 import { VirtualClock } from "../../support/virtualClock.js";
+import { reliableNetwork, SimNetwork } from "../network.js";
 import { SimTcp, type LinkTuning, type SimProcess, type SimSocket } from "./simTcp.js";
 
 const latencyMs = 5;

@@ -1,7 +1,7 @@
 import { EventEmitter } from "node:events";
-import type { SimNetwork } from "../network.js";
 import type { Prng } from "../../support/prng.js";
 import type { VirtualClock } from "../../support/virtualClock.js";
+import type { SimNetwork } from "../network.js";
 
 /** A simulated process. Its code runs only inside `run`, which may delay or drop a task. */
 export interface SimProcess {

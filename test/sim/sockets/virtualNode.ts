@@ -1,6 +1,7 @@
-import net from "node:net";
-import { syncBuiltinESMExports } from "node:module";
+import dns from "node:dns";
 import { EventEmitter } from "node:events";
+import { syncBuiltinESMExports } from "node:module";
+import net from "node:net";
 import { promiseHooks } from "node:v8";
 import { tick } from "../../../lib/tick.js";
 import { scheduler } from "../../../rpc/connection/threadScheduler.js";
@@ -8,7 +9,6 @@ import type { Prng } from "../../support/prng.js";
 import type { VirtualClock } from "../../support/virtualClock.js";
 import { toEndpoint, port, type SimProcess, type SimSocket, type SimTcp } from "./simTcp.js";
 import { VirtualTicks } from "./virtualTicks.js";
-import dns from "node:dns";
 
 /** Nonzero, because some code uses a timestamp of 0 to mean "never". */
 const startedAtMs = 1_000;

@@ -2,8 +2,9 @@
  * Readers and writers for the two files of an original C++ node: the persisted Raft state (`raftstatePersist<i>.txt`)
  * and the snapshot (`snapshotPersist<i>.txt`). Both are Boost text archives.
  */
-import { ArchiveReader, ArchiveWriter } from "../../../kvserver/state/cpp/boostArchive.js";
+
 import type { Version } from "../../../kvserver/mvcc/versionedStore.js";
+import { ArchiveReader, ArchiveWriter } from "../../../kvserver/state/cpp/boostArchive.js";
 
 type KeyValuePair = Pick<Version, "key" | "value">;
 

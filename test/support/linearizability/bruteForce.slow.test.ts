@@ -1,12 +1,13 @@
 /** Cross-checks the checker against a brute-force search on many small histories. */
+
 import * as fc from "fast-check";
-import { latin1Bytes } from "../bytes.js";
 import { describe, expect, test } from "vitest";
+import { latin1Bytes } from "../bytes.js";
 import { Prng } from "../prng.js";
+import { getSampleSize } from "../thorough.js";
 import { distinctValue, generateHistory, type HistoryShape } from "./generator.js";
 import { append, failed, get, put, unknown } from "./handMade.js";
 import { checkHistory, type Operation } from "./index.js";
-import { getSampleSize } from "../thorough.js";
 
 /**
  * Applies the definition of linearizability directly: some order of the operations respects real time and explains

@@ -1,4 +1,5 @@
 /** Decides whether a history of puts, appends and gets is linearizable, key by key. */
+
 import { performance } from "node:perf_hooks";
 import { findContradiction } from "./contradiction.js";
 import { drawVerdict } from "./drawing.js";

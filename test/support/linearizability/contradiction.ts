@@ -1,4 +1,5 @@
 /** Finds the result that makes a history illegal. */
+
 import type { SearchResult } from "./keySearch.js";
 import type { Operation } from "./operation.js";
 

@@ -1,6 +1,7 @@
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { beforeEach, describe, expect, test } from "vitest";
+import { tempDir } from "../tempDir.js";
 import { distinctValue, generateHistory } from "./generator.js";
 import { append, failed, get, hardHistory, put, unknown } from "./handMade.js";
 import {
@@ -11,7 +12,6 @@ import {
   type Operation,
 } from "./index.js";
 import { drawingDefaults } from "./limits.js";
-import { tempDir } from "../tempDir.js";
 
 function illegal(history: readonly Operation[]): Illegal {
   const verdict = checkHistory(history);

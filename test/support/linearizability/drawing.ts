@@ -1,10 +1,11 @@
 /** Visualizes an illegal or undecided history. */
+
 import { writeFileSync } from "node:fs";
-import type { Illegal, Undecided } from "./verdict.js";
 import { describe, explain, showBytes, valueAfter } from "./explain.js";
 import { drawingDefaults } from "./limits.js";
 import type { Operation } from "./operation.js";
 import { layOut, type Bar, type Timeline } from "./timeline.js";
+import type { Illegal, Undecided } from "./verdict.js";
 
 /** Writes the output of `drawHtml` to `path`. */
 export function drawVerdict(path: string, verdict: Illegal | Undecided): void {

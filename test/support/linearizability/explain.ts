@@ -1,7 +1,8 @@
 /** Formats verdicts as text. */
-import type { Verdict } from "./verdict.js";
+
 import { drawingDefaults } from "./limits.js";
 import type { Operation } from "./operation.js";
+import type { Verdict } from "./verdict.js";
 
 /** Returns the value after applying `operations` in order; `undefined` for a missing key. */
 export function valueAfter(operations: readonly Operation[]): Uint8Array | undefined {

@@ -1,4 +1,5 @@
 /** Generates histories of a correct store: each operation takes effect atomically between its call and return. */
+
 import { Prng } from "../prng.js";
 import type { Operation, OperationOutcome } from "./operation.js";
 

@@ -1,6 +1,7 @@
 /** Shorthands for hand-written histories, all on the key "k". */
-import type { Operation } from "./operation.js";
+
 import { latin1Bytes } from "../bytes.js";
+import type { Operation } from "./operation.js";
 
 const key = latin1Bytes("k");
 

@@ -1,4 +1,5 @@
 /** The operations on one key, prepared for the search: indexed by call order and stored in arrays. */
+
 import type { Operation } from "./operation.js";
 import { sortBytes } from "./sortedBytes.js";
 import { findWriteFacts, type Ranked, type WriteFacts } from "./writeFacts.js";

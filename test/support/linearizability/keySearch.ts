@@ -14,6 +14,7 @@
  * - No put is linearized while gets remain that read from the previous put (that put's "lineage", see
  *   writeFacts.ts), and an observed append is linearized only at the position where it was observed.
  */
+
 import { ConfigCache } from "./configCache.js";
 import { noOutput, type KeyHistory } from "./keyHistory.js";
 import type { Operation } from "./operation.js";

@@ -1,4 +1,5 @@
 /** Histories of realistic sizes, and histories that exceed the checker's limits. */
+
 import { describe, expect, test } from "vitest";
 import { distinctValue, generateHistory, type HistoryShape } from "./generator.js";
 import { get, hardHistory } from "./handMade.js";

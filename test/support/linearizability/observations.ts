@@ -3,6 +3,7 @@
  * put) followed by the values of later appends. If an output can be split like this in only one way, every linearization must
  * produce it that way. This alone decides nearly all histories in which each write has a unique value.
  */
+
 import { PrefixIndex } from "./sortedBytes.js";
 
 /** The base of outputs that consist only of appends. */

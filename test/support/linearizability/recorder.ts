@@ -1,4 +1,5 @@
 /** Records the operations of clients while they run. */
+
 import { recorderDefaults } from "./limits.js";
 import {
   HistoryError,

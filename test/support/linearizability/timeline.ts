@@ -1,4 +1,5 @@
 /** Lays out the operations of a visualization. */
+
 import { describe } from "./explain.js";
 import { drawingDefaults } from "./limits.js";
 import type { Operation } from "./operation.js";

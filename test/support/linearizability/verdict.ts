@@ -1,4 +1,5 @@
 /** The result of checking a history. */
+
 import type { CheckLimits } from "./limits.js";
 import type { Operation } from "./operation.js";
 

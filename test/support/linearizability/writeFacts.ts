@@ -5,6 +5,7 @@
  * it. A get is assigned to a lineage only if its output identifies the put: "ab" must split in exactly one way into a
  * put value and appended values (put "a", append "b"), and only one put may have written "a".
  */
+
 import { OutputReader, noPut, type Link, type UniqueReading } from "./observations.js";
 import type { Operation } from "./operation.js";
 

@@ -1,4 +1,5 @@
 // Usage: client.mjs ADDRESS
+
 import { Clerk } from "mprpc-raft/clerk";
 
 async function main() {

@@ -1,4 +1,5 @@
 // Usage: embedded.mjs DATA_DIR PORT ADMIN_PORT
+
 import { checkFeatures } from "./features.mjs";
 
 const [dataDir, ...ports] = process.argv.slice(2);

@@ -1,5 +1,6 @@
 // Usage: lifecycle.mjs DATA_DIR [9 PORTS]
 // Runs server.mjs on the current runtime and operating system. It needs no test framework, shell or signal handler.
+
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { randomBytes } from "node:crypto";

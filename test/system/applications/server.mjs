@@ -1,4 +1,5 @@
 // Usage: PORT=3000 OPTIONS='{ "dataDir": "data" }' server.mjs
+
 import cluster from "node:cluster";
 import { createServer } from "node:http";
 import { startNode } from "mprpc-raft";

@@ -1,4 +1,5 @@
 /** Runs the sample applications in this directory. `app` is a Next.js application. */
+
 import { cp } from "node:fs/promises";
 import { packageVersion } from "../../../lib/version.js";
 import { freePorts } from "../../support/freePorts.js";

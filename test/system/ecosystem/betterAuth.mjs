@@ -1,4 +1,5 @@
 // Runs two instances of Better Auth on the storage from docs/guides/adapters.md.
+
 import assert from "node:assert/strict";
 import { randomBytes } from "node:crypto";
 import { betterAuth } from "better-auth";

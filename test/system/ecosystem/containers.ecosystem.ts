@@ -1,4 +1,5 @@
 /** Runs the Containerfile, the Compose file, both StatefulSets and the guides' procedures in real containers. */
+
 import { randomBytes } from "node:crypto";
 import { writeFileSync } from "node:fs";
 import path from "node:path";

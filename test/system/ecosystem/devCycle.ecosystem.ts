@@ -1,4 +1,5 @@
 /** Takes the guide's recipe through each tool's whole cycle: develop, edit, build, run, build again, and find the data. */
+
 import { mkdir, rm, writeFile } from "node:fs/promises";
 import path from "node:path";
 import { describe, expect, test } from "vitest";

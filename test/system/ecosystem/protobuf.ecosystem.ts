@@ -1,4 +1,5 @@
 /** Runs protobuf's conformance suite against the generated codecs and the JSON mapping. */
+
 import { spawnSync } from "node:child_process";
 import { readdir, readFile, writeFile } from "node:fs/promises";
 import path from "node:path";

@@ -1,4 +1,5 @@
 // Three Socket.IO servers with one client each, which use the adapter of docs/guides/patterns.md.
+
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import { createServer } from "node:http";

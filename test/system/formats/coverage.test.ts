@@ -1,4 +1,5 @@
 /** Fails when this version can write something of which its fixtures have no example. See README.md. */
+
 import { readFileSync } from "node:fs";
 import path from "node:path";
 import { beforeAll, expect, test } from "vitest";
@@ -12,6 +13,7 @@ import {
 } from "../../../cluster/commandHead.js";
 import { opaqueKind } from "../../../cluster/opaqueState.js";
 import { isBoostOp } from "../../../kvserver/state/cpp/boostOp.js";
+import { KvStateMachine } from "../../../kvserver/state/kvStateMachine.js";
 import {
   decodeSession,
   decodeWrite,
@@ -20,13 +22,12 @@ import {
   writeKind,
 } from "../../../kvserver/state/log/entries.js";
 import { listOperations } from "../../../kvserver/state/log/operationRules.js";
-import { KvStateMachine } from "../../../kvserver/state/kvStateMachine.js";
 import { ignoreRecords, StateParser } from "../../../kvserver/state/stateParser.js";
+import { nodeFs } from "../../../lib/files/nodeFs.js";
 import { packageVersion } from "../../../lib/version.js";
 import { OperationKind, Relation, Target } from "../../../proto/keyValue.js";
 import { EntryType } from "../../../raft/core/clusterVersions.js";
 import type { LogEntry } from "../../../raft/core/types.js";
-import { nodeFs } from "../../../lib/files/nodeFs.js";
 import { readRecord, RecordType } from "../../../raft/persister/log/record.js";
 import {
   segmentHeaderBytes,

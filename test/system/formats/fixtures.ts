@@ -1,10 +1,12 @@
 /** What the script that writes the fixtures and the tests that read them have in common. See README.md. */
+
 import { createHash } from "node:crypto";
 import { mkdirSync, readdirSync, readFileSync, statSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import type { Readable } from "node:stream";
 import { json } from "node:stream/consumers";
 import { gunzipSync, gzipSync } from "node:zlib";
+import { bytes as bytesCodec } from "../../../clerk/codecs.js";
 import type { Clerk } from "../../../clerk/index.js";
 import { toPromise } from "../../../cluster/requestError.js";
 import type { StateMachine } from "../../../embed/index.js";
@@ -16,7 +18,6 @@ import { reservedPrefix } from "../../../proto/keyValue.js";
 import type { MethodDescriptor } from "../../../rpc/service.js";
 import { StoreClient } from "../../kvserver/requests/storeClient.js";
 import { waitTimeoutMs } from "../../support/eventually.js";
-import { bytes as bytesCodec } from "../../../clerk/codecs.js";
 
 export const fixturesDir = "test/system/formats/fixtures";
 export const dayMs = 24 * 3_600_000;

@@ -1,6 +1,6 @@
 /** `npm run fixtures`: writes the fixtures of the version in package.json. See README.md. */
+
 import { cpSync, existsSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from "node:fs";
-import { bytes } from "../../support/bytes.js";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -25,6 +25,7 @@ import {
 import { OperationKind as Kind, Relation, Target } from "../../../proto/keyValue.js";
 import { MprpcChannel } from "../../../rpc/mprpcChannel.js";
 import { StoreClient } from "../../kvserver/requests/storeClient.js";
+import { bytes } from "../../support/bytes.js";
 import { eventually } from "../../support/eventually.js";
 import { InProcessCluster } from "../../support/inProcessCluster.js";
 import { outputOf, runInTerminal } from "../../support/terminal.js";

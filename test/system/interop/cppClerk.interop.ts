@@ -2,12 +2,12 @@ import { writeFileSync } from "node:fs";
 import path from "node:path";
 import { afterAll, afterEach, describe, expect, it } from "vitest";
 import type { Clerk } from "../../../clerk/index.js";
-import { eventually } from "../../support/eventually.js";
-import type { ProcessCluster } from "../../support/processCluster.js";
-import { cppHost, CppClerk } from "./cppProcesses.js";
-import { startProcesses } from "../../support/fixtures.js";
 import { BackgroundLoad } from "../../support/backgroundLoad.js";
+import { eventually } from "../../support/eventually.js";
+import { startProcesses } from "../../support/fixtures.js";
+import type { ProcessCluster } from "../../support/processCluster.js";
 import { tempDir } from "../../support/tempDir.js";
+import { cppHost, CppClerk } from "./cppProcesses.js";
 import { cppStartSettings } from "./mixedCluster.js";
 
 /** C++ clerks against a cluster of JS nodes. */

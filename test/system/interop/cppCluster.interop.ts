@@ -1,13 +1,13 @@
 import { afterAll, afterEach, beforeEach, describe, expect, it } from "vitest";
+import { bytes as binary } from "../../../clerk/codecs.js";
 import type { Clerk, ClerkSettings } from "../../../clerk/index.js";
+import { BackgroundLoad } from "../../support/backgroundLoad.js";
 import { runClerkProgram } from "../../support/clerkProgram.js";
-import type { ProcessCluster } from "../../support/processCluster.js";
 import { waitTimeoutMs } from "../../support/eventually.js";
+import { startProcesses } from "../../support/fixtures.js";
+import type { ProcessCluster } from "../../support/processCluster.js";
 import { waitForCppLeader, type CppNode } from "./cppProcesses.js";
 import { Wiretap } from "./wiretap.js";
-import { startProcesses } from "../../support/fixtures.js";
-import { BackgroundLoad } from "../../support/backgroundLoad.js";
-import { bytes as binary } from "../../../clerk/codecs.js";
 
 /** The JS Clerk against a cluster of C++ nodes. */
 

@@ -6,8 +6,8 @@ import { AppendEntriesArgsCodec } from "../../../proto/index.js";
 import { ByteWriter } from "../../../rpc/byteWriter.js";
 import { frame } from "../../rpc/wireFrames.js";
 import { eventually } from "../../support/eventually.js";
-import { cppHost, fastStartup, type CppNode } from "./cppProcesses.js";
 import { createProcesses } from "../../support/fixtures.js";
+import { cppHost, fastStartup, type CppNode } from "./cppProcesses.js";
 
 /**
  * Verifies that the C++ stand-in in `cpp/` responds like the original, which the other interop tests rely on.

@@ -7,10 +7,10 @@ import {
 } from "../../../proto/index.js";
 import { ByteWriter } from "../../../rpc/byteWriter.js";
 import { eventually } from "../../support/eventually.js";
+import { closeAfterTest, createProcesses } from "../../support/fixtures.js";
 import type { ProcessCluster } from "../../support/processCluster.js";
 import { cppHost, type CppNode } from "./cppProcesses.js";
 import { parseFrames, type SeenRequest } from "./seenRequests.js";
-import { closeAfterTest, createProcesses } from "../../support/fixtures.js";
 
 /** Verifies that the C++ stand-in in `cpp/` behaves like the original as a leader. */
 

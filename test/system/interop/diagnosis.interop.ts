@@ -1,13 +1,14 @@
 /** Output of `doctor`, `status` and `member list` for clusters with C++ nodes. */
+
 import { expect, it, vi } from "vitest";
+import type { Command } from "../../../cli/commandLine.js";
 import { command as doctor } from "../../../cli/doctor.js";
 import { command as member } from "../../../cli/member.js";
 import { command as status } from "../../../cli/status.js";
-import type { Command } from "../../../cli/commandLine.js";
 import { eventually, waitTimeoutMs } from "../../support/eventually.js";
-import { runInTerminal, type CommandResult } from "../../support/terminal.js";
-import { type Kind, type ProcessCluster } from "../../support/processCluster.js";
 import { createProcesses } from "../../support/fixtures.js";
+import { type Kind, type ProcessCluster } from "../../support/processCluster.js";
+import { runInTerminal, type CommandResult } from "../../support/terminal.js";
 import { cppStartSettings, createMixedCluster, getNodeIds } from "./mixedCluster.js";
 
 let cluster: ProcessCluster;

@@ -1,7 +1,7 @@
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
+import { patiently } from "../../support/eventually.js";
 import { sendFrame, FollowerNode } from "./followerNode.js";
 import { fromHex, toHex, vectors } from "./vectorFiles.js";
-import { patiently } from "../../support/eventually.js";
 
 /**
  * `follower.json` holds an original C++ node's responses to leader and candidate requests. A JS node must respond with

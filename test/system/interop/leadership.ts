@@ -1,6 +1,6 @@
 import { eventually } from "../../support/eventually.js";
-import { Load, ClerkWriter } from "./load.js";
 import type { ProcessCluster } from "../../support/processCluster.js";
+import { Load, ClerkWriter } from "./load.js";
 import { describeNodes, getNodeIds, restoreQuorum, stoppedCppNodes } from "./mixedCluster.js";
 
 /** Number of puts needed to ensure that the acknowledging nodes have replicated all earlier puts. */

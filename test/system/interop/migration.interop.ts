@@ -4,12 +4,12 @@ import { expect, it } from "vitest";
 import type { Clerk } from "../../../clerk/index.js";
 import { command as migrateCommand } from "../../../cli/migrate.js";
 import { nativeVersion } from "../../../raft/core/clusterVersions.js";
+import { BackgroundLoad } from "../../support/backgroundLoad.js";
 import { eventually } from "../../support/eventually.js";
+import { startProcesses } from "../../support/fixtures.js";
 import type { ProcessCluster } from "../../support/processCluster.js";
 import { runInTerminal } from "../../support/terminal.js";
 import { CppClerk, waitForCppLeader, fastStartup, type CppNode } from "./cppProcesses.js";
-import { startProcesses } from "../../support/fixtures.js";
-import { BackgroundLoad } from "../../support/backgroundLoad.js";
 import { cppStartSettings } from "./mixedCluster.js";
 
 /** Replaces C++ nodes following the steps in docs/guides/migrating-from-cpp.md. */

@@ -1,10 +1,10 @@
 import { describe, expect, it } from "vitest";
 import { eventually } from "../../support/eventually.js";
+import { closeAfterTest } from "../../support/fixtures.js";
+import { type Kind, type ProcessCluster } from "../../support/processCluster.js";
 import { CppClerk } from "./cppProcesses.js";
 import { missingPuts, ensureJsLeader, ensureCppLeader } from "./leadership.js";
 import { Load, ClerkWriter, CppWriter } from "./load.js";
-import { closeAfterTest } from "../../support/fixtures.js";
-import { type Kind, type ProcessCluster } from "../../support/processCluster.js";
 import { createMixedCluster, getNodeIds } from "./mixedCluster.js";
 
 /** Clusters of C++ nodes and JS nodes, with C++ clerks and JS clerks. */

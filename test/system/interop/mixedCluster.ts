@@ -1,10 +1,11 @@
 /** Helpers for a `ProcessCluster` with C++ nodes. */
+
 import { readFile, writeFile } from "node:fs/promises";
 import { formatConfigFile } from "../../../config/mprpcConfig.js";
+import { createProcesses } from "../../support/fixtures.js";
 import type { Kind, ProcessCluster } from "../../support/processCluster.js";
 import { CppNode, fastStartup } from "./cppProcesses.js";
 import { Wiretap } from "./wiretap.js";
-import { createProcesses } from "../../support/fixtures.js";
 
 /** JS node settings that match the C++ startup delays of `fastStartup`. */
 export const cppStartSettings = ["cppStartMs=400", "cppStartMsPerNode=50"];

@@ -1,9 +1,9 @@
 import { expect, it } from "vitest";
+import { closeAfterTest } from "../../support/fixtures.js";
 import { Prng } from "../../support/prng.js";
+import { type Kind, type ProcessCluster } from "../../support/processCluster.js";
 import { missingPuts, ensureJsLeader, ensureCppLeader } from "./leadership.js";
 import { Load, ClerkWriter, CppWriter } from "./load.js";
-import { closeAfterTest } from "../../support/fixtures.js";
-import { type Kind, type ProcessCluster } from "../../support/processCluster.js";
 import { createMixedCluster, describeNodes, getNodeIds, stoppedCppNodes } from "./mixedCluster.js";
 
 /** Runs a series of mixed clusters under load and fault injection. Use `npm run soak -- interop` for a longer run. */

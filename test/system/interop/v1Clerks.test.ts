@@ -1,12 +1,12 @@
 import { connect, type Socket } from "node:net";
 import { beforeEach, describe, expect, it } from "vitest";
 import type { Clerk } from "../../../clerk/index.js";
-import { PutAppendArgsCodec, PutAppendReplyCodec } from "../../support/kvServerRpc.js";
 import { ByteWriter } from "../../../rpc/byteWriter.js";
-import { eventually } from "../../support/eventually.js";
-import type { ProcessCluster } from "../../support/processCluster.js";
 import { frame } from "../../rpc/wireFrames.js";
+import { eventually } from "../../support/eventually.js";
 import { startProcesses } from "../../support/fixtures.js";
+import { PutAppendArgsCodec, PutAppendReplyCodec } from "../../support/kvServerRpc.js";
+import type { ProcessCluster } from "../../support/processCluster.js";
 
 /** Protocol v1 clerks over raw sockets. They number their requests from 1. */
 

@@ -1,13 +1,13 @@
 import { describe, expect, it } from "vitest";
 import { AppendEntriesReplyCodec } from "../../../proto/index.js";
-import { eventually } from "../../support/eventually.js";
 import { rpcDefaults } from "../../../rpc/options.js";
-import { ensureJsLeader, ensureCppLeader } from "./leadership.js";
-import { Load, ClerkWriter } from "./load.js";
-import type { SeenRequest } from "./seenRequests.js";
+import { eventually } from "../../support/eventually.js";
 import { closeAfterTest } from "../../support/fixtures.js";
 import type { ProcessCluster } from "../../support/processCluster.js";
+import { ensureJsLeader, ensureCppLeader } from "./leadership.js";
+import { Load, ClerkWriter } from "./load.js";
 import { createMixedCluster, tapAll } from "./mixedCluster.js";
+import type { SeenRequest } from "./seenRequests.js";
 
 /** Verifies that JS nodes send only messages that C++ nodes can handle. */
 

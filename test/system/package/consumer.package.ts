@@ -6,8 +6,8 @@ import { build } from "esbuild";
 import { beforeAll, describe, expect, it } from "vitest";
 import { waitTimeoutMs } from "../../support/eventually.js";
 import { freePorts } from "../../support/freePorts.js";
-import { hasTool } from "../../support/tools.js";
 import { execute } from "../../support/subprocess.js";
+import { hasTool } from "../../support/tools.js";
 import { installed, requireBanner } from "./installed.js";
 
 /** Verifies that the CLI and generated code work in a project that has installed only this package. */

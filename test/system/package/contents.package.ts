@@ -1,4 +1,5 @@
 /** Checks what the tarball contains, and that it works on each runtime. */
+
 import { existsSync, readFileSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { transformSync } from "esbuild";

@@ -1,4 +1,5 @@
 /** Runs the programs in README.md and in the guides; only ports and paths differ. */
+
 import { mkdir, readFile, symlink, writeFile } from "node:fs/promises";
 import path from "node:path";
 import { beforeAll, expect, it } from "vitest";

@@ -1,4 +1,5 @@
 /** Embeds the installed package on each runtime, and in the bundles of esbuild and Bun. */
+
 import { readFile } from "node:fs/promises";
 import path from "node:path";
 import { build } from "esbuild";

@@ -1,14 +1,15 @@
 /** Covers the alerts in docs/alerts.yml that `incidents.slow.test.ts` does not trigger. */
+
 import { expect, test } from "vitest";
 import { getInternals } from "../../../clerk/clerk.js";
 import { diagnose } from "../../../cluster/admin/diagnosis/diagnosis.js";
 import { knownVersion } from "../../../cluster/node/peerMode.js";
 import { eventually } from "../../support/eventually.js";
+import { createProcesses, startProcesses } from "../../support/fixtures.js";
 import { createPatchFlags } from "../../support/processCluster.js";
 import { alertsFor, expectAlerts, hasPromtool } from "./alerts.js";
-import { FailingDisk } from "./failingDisk.js";
 import { corruptOnce } from "./corruptOnce.js";
-import { createProcesses, startProcesses } from "../../support/fixtures.js";
+import { FailingDisk } from "./failingDisk.js";
 
 test.skipIf(!hasPromtool)("storage quota, connection limit and a lagging node", async () => {
   const cluster = await createProcesses(3, ["maxDataBytes=2000000", "maxConnections=2"], {

@@ -1,12 +1,13 @@
 /** Evaluates the alerts in docs/alerts.yml with `promtool`. */
+
 import { execFile } from "node:child_process";
 import { readFileSync } from "node:fs";
 import { writeFile } from "node:fs/promises";
 import path from "node:path";
 import { expect } from "vitest";
 import { waitTimeoutMs } from "../../support/eventually.js";
-import { hasTool } from "../../support/tools.js";
 import { tempDir } from "../../support/tempDir.js";
+import { hasTool } from "../../support/tools.js";
 
 export const hasPromtool = hasTool("promtool");
 

@@ -12,10 +12,10 @@ import { createClientTlsOptions } from "../../../rpc/tls/tlsDirectory.js";
 import { Caller } from "../../kvserver/api/etcd/caller.js";
 import { atLeader, membersAt, waitForVoters } from "../../support/clusterCalls.js";
 import { eventually, waitTimeoutMs } from "../../support/eventually.js";
+import { closeAfterTest, createProcesses, startProcesses } from "../../support/fixtures.js";
 import { freePorts } from "../../support/freePorts.js";
 import type { ProcessCluster } from "../../support/processCluster.js";
 import { runInTerminal, type CommandResult } from "../../support/terminal.js";
-import { closeAfterTest, createProcesses, startProcesses } from "../../support/fixtures.js";
 
 /** Backs up a cluster and restores it as a new one, with the commands in docs/guides/backup.md. */
 

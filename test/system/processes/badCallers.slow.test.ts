@@ -8,8 +8,8 @@ import { afterAll, beforeAll, expect, test } from "vitest";
 import { MprpcChannel } from "../../../rpc/index.js";
 import { Health_Stub } from "../../../rpc/services/index.js";
 import { frame } from "../../rpc/wireFrames.js";
-import { eventually } from "../../support/eventually.js";
 import { closeLater } from "../../support/cleanup.js";
+import { eventually } from "../../support/eventually.js";
 import { hasProc } from "../../support/tools.js";
 
 /** The server disconnects misbehaving clients and bounds the memory they consume. */

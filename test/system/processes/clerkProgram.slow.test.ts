@@ -1,8 +1,8 @@
 import { expect, test } from "vitest";
 import { startTestCluster } from "../../../embed/testing/index.js";
 import { runClerkProgram } from "../../support/clerkProgram.js";
-import { freePorts } from "../../support/freePorts.js";
 import { startProcesses } from "../../support/fixtures.js";
+import { freePorts } from "../../support/freePorts.js";
 
 test("the Clerk test program verifies 500 values, also on its second run", async () => {
   const cluster = await startProcesses(3);

@@ -3,12 +3,12 @@ import path from "node:path";
 import { beforeEach, describe, expect, it } from "vitest";
 import { command as kv } from "../../../cli/kv.js";
 import { command as server } from "../../../cli/server/serverCommand.js";
-import { freePorts } from "../../support/freePorts.js";
 import { eventually } from "../../support/eventually.js";
+import { freePorts } from "../../support/freePorts.js";
 import { mainScript, mprpcScript } from "../../support/processCluster.js";
-import { runInTerminal, type CommandResult } from "../../support/terminal.js";
-import { tempDir } from "../../support/tempDir.js";
 import { Subprocess } from "../../support/subprocess.js";
+import { tempDir } from "../../support/tempDir.js";
+import { runInTerminal, type CommandResult } from "../../support/terminal.js";
 
 /** End-to-end tests of the CLI. Commands that don't need their own process run in-process to save startup time. */
 

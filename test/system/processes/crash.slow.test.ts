@@ -1,9 +1,9 @@
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
 import type { Clerk } from "../../../clerk/index.js";
 import { eventually } from "../../support/eventually.js";
+import { closeAfterTest } from "../../support/fixtures.js";
 import { ProcessCluster } from "../../support/processCluster.js";
 import { Workload } from "./workload.js";
-import { closeAfterTest } from "../../support/fixtures.js";
 
 /** Kills and pauses real processes under load. See `killLoop.slow.test.ts` for randomized kills. */
 

@@ -1,4 +1,5 @@
 /** Evaluates the queries of docs/grafana-dashboard.json with `promtool`. */
+
 import { readFileSync } from "node:fs";
 import { expect } from "vitest";
 import { eventually } from "../../support/eventually.js";

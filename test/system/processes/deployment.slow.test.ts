@@ -1,21 +1,22 @@
 /** Runs the files in examples/deploy/ where possible on this machine, and validates the rest. */
+
 import { spawn, type ChildProcess } from "node:child_process";
 import { once } from "node:events";
 import { chmod, mkdir, readdir, readFile, rm, symlink, writeFile } from "node:fs/promises";
 import path from "node:path";
-import { pathToFileURL } from "node:url";
 import { setTimeout as sleep } from "node:timers/promises";
+import { pathToFileURL } from "node:url";
 import { beforeEach, expect, test } from "vitest";
 import { parseAllDocuments } from "yaml";
 import type { ClusterMembers } from "../../../clerk/index.js";
-import { freePorts } from "../../support/freePorts.js";
+import { closeLater } from "../../support/cleanup.js";
 import { eventually } from "../../support/eventually.js";
-import { mprpcScript, root } from "../../support/processCluster.js";
 import { createProcesses } from "../../support/fixtures.js";
+import { freePorts } from "../../support/freePorts.js";
+import { mprpcScript, root } from "../../support/processCluster.js";
+import { execute } from "../../support/subprocess.js";
 import { tempDir } from "../../support/tempDir.js";
 import { hasTool } from "../../support/tools.js";
-import { execute } from "../../support/subprocess.js";
-import { closeLater } from "../../support/cleanup.js";
 
 const deploy = path.join(root, "examples/deploy");
 const clusterPort = "29016";

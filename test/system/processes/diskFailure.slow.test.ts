@@ -1,9 +1,10 @@
 /** A node whose disk is full exits immediately, reports the cause, and keeps all acknowledged writes. */
+
 import { describe, expect, it } from "vitest";
 import { type Clerk, ClerkError } from "../../../clerk/index.js";
 import { exitCodes } from "../../../cli/commandLine.js";
-import { type ProcessCluster, type NodeProcess } from "../../support/processCluster.js";
 import { createProcesses } from "../../support/fixtures.js";
+import { type ProcessCluster, type NodeProcess } from "../../support/processCluster.js";
 import { mountSmallDisks, type Tmpfs } from "../../support/tmpfs.js";
 
 /** The minimum segment size. `ulimit -f` is set to the same value, so exactly one segment fits. */

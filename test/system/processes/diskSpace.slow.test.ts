@@ -1,11 +1,12 @@
 /** Disks that fill up at runtime, with real processes on small real file systems. */
+
 import { rm, statfs, writeFile } from "node:fs/promises";
 import path from "node:path";
 import { expect, it } from "vitest";
 import { type Clerk, ClerkError } from "../../../clerk/index.js";
 import { eventually } from "../../support/eventually.js";
-import type { ProcessCluster } from "../../support/processCluster.js";
 import { createProcesses } from "../../support/fixtures.js";
+import type { ProcessCluster } from "../../support/processCluster.js";
 import { mountSmallDisks } from "../../support/tmpfs.js";
 
 const KiB = 1024;

@@ -1,4 +1,5 @@
 /** Embedded nodes as a library, and under the tools and the faults of a real deployment. */
+
 import { execFileSync } from "node:child_process";
 import { once } from "node:events";
 import { readFile, rm, writeFile } from "node:fs/promises";
@@ -8,10 +9,10 @@ import { setTimeout as sleep } from "node:timers/promises";
 import type { Worker } from "node:worker_threads";
 import { expect, it } from "vitest";
 import { Clerk, startNode, type Logger, type StartNodeOptions } from "../../../embed/index.js";
-import { freePorts } from "../../support/freePorts.js";
 import { planInstances, secret, start, whenReady } from "../../embed/instances.js";
 import { closeLater } from "../../support/cleanup.js";
 import { eventually, waitTimeoutMs } from "../../support/eventually.js";
+import { freePorts } from "../../support/freePorts.js";
 import { root } from "../../support/processCluster.js";
 import { execute, Subprocess } from "../../support/subprocess.js";
 import { tempDir } from "../../support/tempDir.js";

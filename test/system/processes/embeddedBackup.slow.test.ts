@@ -1,4 +1,5 @@
 /** Backup, restore and recovery of nodes that run inside an application. */
+
 import { readdir } from "node:fs/promises";
 import path from "node:path";
 import { Readable } from "node:stream";

@@ -1,8 +1,11 @@
 /** Runs each program in examples/embedded as three processes, and kills the leader. */
+
 import { readFileSync } from "node:fs";
 import path from "node:path";
+import { setTimeout as sleep } from "node:timers/promises";
 import { expect, test } from "vitest";
 import { Clerk } from "../../../clerk/index.js";
+import { Queue } from "../../../clerk/recipes/index.js";
 import { parseAddress } from "../../../lib/address.js";
 import { secret } from "../../embed/instances.js";
 import { closeLater } from "../../support/cleanup.js";
@@ -11,8 +14,6 @@ import { freePorts } from "../../support/freePorts.js";
 import { mprpcScript, root } from "../../support/processCluster.js";
 import { execute, Subprocess } from "../../support/subprocess.js";
 import { tempDir } from "../../support/tempDir.js";
-import { setTimeout as sleep } from "node:timers/promises";
-import { Queue } from "../../../clerk/recipes/index.js";
 import { Tunnel } from "../../support/tunnel.js";
 
 interface Instance {

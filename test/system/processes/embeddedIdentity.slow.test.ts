@@ -1,15 +1,16 @@
 /** How embedded instances find out which member they are, as clusters grow and lose disks. */
+
 import { once } from "node:events";
 import { mkdir, rm } from "node:fs/promises";
 import path from "node:path";
 import { describe, expect, it } from "vitest";
+import { diagnose } from "../../../cluster/admin/diagnosis/diagnosis.js";
 import {
   RemovedError,
   startNode,
   type ClerkError,
   type EmbeddedNode,
 } from "../../../embed/index.js";
-import { diagnose } from "../../../cluster/admin/diagnosis/diagnosis.js";
 import { planInstances, start, whenReady } from "../../embed/instances.js";
 import { eventually } from "../../support/eventually.js";
 import { tempDir } from "../../support/tempDir.js";

@@ -1,16 +1,15 @@
 import { readFile, writeFile } from "node:fs/promises";
 import { expect, test } from "vitest";
+import type { Clerk } from "../../../clerk/index.js";
 import { readMembers } from "../../../clerk/memberList.js";
 import { command as call } from "../../../cli/call.js";
-import type { Clerk } from "../../../clerk/index.js";
-
 import { createClientTlsOptions } from "../../../rpc/tls/tlsDirectory.js";
+import { BackgroundLoad } from "../../support/backgroundLoad.js";
 import { atLeader, membersAt } from "../../support/clusterCalls.js";
 import { callPauseMs, eventually } from "../../support/eventually.js";
+import { startProcesses } from "../../support/fixtures.js";
 import type { ProcessCluster } from "../../support/processCluster.js";
 import { runInTerminal } from "../../support/terminal.js";
-import { startProcesses } from "../../support/fixtures.js";
-import { BackgroundLoad } from "../../support/backgroundLoad.js";
 
 /** Enabling TLS and rotating keys, as described in docs/guides/cluster.md. */
 

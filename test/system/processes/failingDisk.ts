@@ -1,11 +1,12 @@
 /** Injects system call failures into a real node; see failingDisk.c. */
+
 import { existsSync } from "node:fs";
 import { rename, rm, writeFile } from "node:fs/promises";
 import { constants } from "node:os";
 import path from "node:path";
 import { root, type ProcessCluster } from "../../support/processCluster.js";
-import { reportMissing } from "../../support/tools.js";
 import { execute } from "../../support/subprocess.js";
+import { reportMissing } from "../../support/tools.js";
 
 const source = path.join(root, "test/system/processes/failingDisk.c");
 

@@ -2,17 +2,18 @@
  * When one node's disk fails, that node must exit and report the cause, the others must keep serving without losing an
  * acknowledged write, and the node must recover after a restart.
  */
+
 import { readFile, rm, writeFile } from "node:fs/promises";
 import path from "node:path";
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from "vitest";
 import type { Clerk } from "../../../clerk/index.js";
 import { exitCodes } from "../../../cli/commandLine.js";
+import { BackgroundLoad } from "../../support/backgroundLoad.js";
 import { callPauseMs, eventually } from "../../support/eventually.js";
+import { ProcessCluster, type NodeProcess } from "../../support/processCluster.js";
 import { sampleCases } from "../../support/thorough.js";
 import { mountSmallDisks, type Tmpfs } from "../../support/tmpfs.js";
-import { ProcessCluster, type NodeProcess } from "../../support/processCluster.js";
 import { FailingDisk, type DiskCall } from "./failingDisk.js";
-import { BackgroundLoad } from "../../support/backgroundLoad.js";
 
 /** Small limits, to force frequent segment rollovers and snapshots. */
 const options = [

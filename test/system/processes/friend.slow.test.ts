@@ -4,9 +4,9 @@ import path from "node:path";
 import { createInterface } from "node:readline";
 import { afterEach, beforeEach, expect, it } from "vitest";
 import { waitTimeoutMs } from "../../support/eventually.js";
-import { hasTool } from "../../support/tools.js";
 import { root } from "../../support/processCluster.js";
 import { execute, Subprocess } from "../../support/subprocess.js";
+import { hasTool } from "../../support/tools.js";
 
 /** Runs examples/friend as described in its README. */
 

@@ -1,9 +1,10 @@
 /** Nodes of different clusters never affect each other, and a node without data joins the right one. */
+
 import { cp, rename, rm, writeFile } from "node:fs/promises";
 import path from "node:path";
 import { expect, test } from "vitest";
-import { formatConfigFile } from "../../../config/mprpcConfig.js";
 import { readMemberState } from "../../../cluster/identity/quarantine.js";
+import { formatConfigFile } from "../../../config/mprpcConfig.js";
 import { membersAt, waitForVoters } from "../../support/clusterCalls.js";
 import { eventually } from "../../support/eventually.js";
 import { createProcesses, startProcesses } from "../../support/fixtures.js";

@@ -2,23 +2,24 @@
  * Incident diagnosis from the on-call operator's view. Each fault is injected into a real cluster; `mprpc-raft doctor`, the
  * leader's admin UI and the alerts in docs/alerts.yml must all report its cause and nothing else.
  */
+
 import { existsSync } from "node:fs";
 import type { Browser } from "playwright-core";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { command as doctor } from "../../../cli/doctor.js";
 import { chromiumPath, openPage, startBrowser } from "../../kvserver/ui/browser.js";
+import { eventually, waitTimeoutMs } from "../../support/eventually.js";
+import { closeAfterTest } from "../../support/fixtures.js";
 import {
   reissueCertificate,
   startScenario,
   type IncidentName,
   type Scenario,
 } from "../../support/incidents.js";
-import { eventually, waitTimeoutMs } from "../../support/eventually.js";
+import type { ProcessCluster } from "../../support/processCluster.js";
 import { runInTerminal } from "../../support/terminal.js";
 import { expectAlerts } from "./alerts.js";
 import { expectDashboardData } from "./dashboard.js";
-import { closeAfterTest } from "../../support/fixtures.js";
-import type { ProcessCluster } from "../../support/processCluster.js";
 
 interface Symptoms {
   readonly doctor: RegExp;

@@ -1,11 +1,12 @@
 /** Kills real processes under load at random moments. */
+
 import { expect, test } from "vitest";
 import type { Clerk } from "../../../clerk/index.js";
+import { BackgroundLoad } from "../../support/backgroundLoad.js";
+import { startProcesses } from "../../support/fixtures.js";
 import { Prng } from "../../support/prng.js";
 import type { ProcessCluster } from "../../support/processCluster.js";
 import { Workload } from "./workload.js";
-import { startProcesses } from "../../support/fixtures.js";
-import { BackgroundLoad } from "../../support/backgroundLoad.js";
 
 /** `npm run soak -- kill` sets this. */
 const kills = Number(process.env["KILLS"] ?? 6);

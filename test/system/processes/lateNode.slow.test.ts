@@ -1,6 +1,6 @@
 import { beforeEach, expect, onTestFinished, test } from "vitest";
-import { formatConfigFile, MprpcConfig } from "../../../config/mprpcConfig.js";
 import { createBootstrap } from "../../../cluster/node/nodeBootstrap.js";
+import { formatConfigFile, MprpcConfig } from "../../../config/mprpcConfig.js";
 import { startKvNode } from "../../../kvserver/kvNode.js";
 import { readSettings } from "../../../kvserver/settings.js";
 import { silentLogger } from "../../../lib/logger.js";

@@ -2,15 +2,15 @@ import { spawn } from "node:child_process";
 import { readFile } from "node:fs/promises";
 import path from "node:path";
 import { describe, expect, onTestFinished, test } from "vitest";
-import { command as cert } from "../../../cli/cert.js";
 import { Clerk } from "../../../clerk/index.js";
+import { command as cert } from "../../../cli/cert.js";
 import { writeConfigWithFreePorts } from "../../../cli/server/serverCommand.js";
 import { isRunning } from "../../../lib/platform.js";
 import { eventually, waitTimeoutMs } from "../../support/eventually.js";
 import { mainScript, root } from "../../support/processCluster.js";
 import { Subprocess } from "../../support/subprocess.js";
-import { runInTerminal } from "../../support/terminal.js";
 import { tempDir } from "../../support/tempDir.js";
+import { runInTerminal } from "../../support/terminal.js";
 
 /**
  * Launches a two-node cluster as a user would, and waits until it is ready.

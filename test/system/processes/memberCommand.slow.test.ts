@@ -1,14 +1,14 @@
 import { beforeEach, expect, test } from "vitest";
+import type { Clerk } from "../../../clerk/index.js";
 import { command } from "../../../cli/member.js";
 import { fetchClusterState } from "../../../cli/member/forecast.js";
-import type { Clerk } from "../../../clerk/index.js";
 import { getQuorum } from "../../../cluster/admin/diagnosis/reachability.js";
-import { freePorts } from "../../support/freePorts.js";
+import { waitForVoters } from "../../support/clusterCalls.js";
 import { eventually } from "../../support/eventually.js";
+import { startProcesses } from "../../support/fixtures.js";
+import { freePorts } from "../../support/freePorts.js";
 import type { ProcessCluster } from "../../support/processCluster.js";
 import { outputOf, runInTerminal } from "../../support/terminal.js";
-import { startProcesses } from "../../support/fixtures.js";
-import { waitForVoters } from "../../support/clusterCalls.js";
 
 /** Tests `mprpc-raft member` while real nodes join and leave. */
 

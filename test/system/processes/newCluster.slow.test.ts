@@ -4,9 +4,9 @@ import type { Clerk } from "../../../clerk/index.js";
 import { command as backup } from "../../../cli/backup.js";
 import { command as restore } from "../../../cli/restore.js";
 import { eventually } from "../../support/eventually.js";
+import { createProcesses } from "../../support/fixtures.js";
 import type { ProcessCluster } from "../../support/processCluster.js";
 import { runInTerminal } from "../../support/terminal.js";
-import { createProcesses } from "../../support/fixtures.js";
 
 let cluster: ProcessCluster;
 let clerk: Clerk;

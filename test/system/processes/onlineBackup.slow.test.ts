@@ -1,22 +1,23 @@
 /** Online backups, including failures during the backup. */
+
 import { existsSync } from "node:fs";
 import { readdir, writeFile } from "node:fs/promises";
 import path from "node:path";
 import { Readable } from "node:stream";
 import { expect, test } from "vitest";
+import type { Clerk } from "../../../clerk/index.js";
 import { backupCommand, command as backup } from "../../../cli/backup.js";
 import { command as restore } from "../../../cli/restore.js";
 import { command as user } from "../../../cli/user.js";
-import type { Clerk } from "../../../clerk/index.js";
 import { nodeFs } from "../../../lib/files/nodeFs.js";
 import type { StorageFs } from "../../../lib/files/storageFs.js";
-import { eventually, waitTimeoutMs } from "../../support/eventually.js";
-import { runInTerminal } from "../../support/terminal.js";
-import { Tmpfs } from "../../support/tmpfs.js";
-import { createProcesses, startProcesses } from "../../support/fixtures.js";
 import { BackgroundLoad } from "../../support/backgroundLoad.js";
+import { eventually, waitTimeoutMs } from "../../support/eventually.js";
+import { createProcesses, startProcesses } from "../../support/fixtures.js";
 import { freePorts } from "../../support/freePorts.js";
 import { tempDir } from "../../support/tempDir.js";
+import { runInTerminal } from "../../support/terminal.js";
+import { Tmpfs } from "../../support/tmpfs.js";
 
 /** All nodes are up, so a long timeout only guards against a busy machine. */
 const patient = ["--timeout", String(waitTimeoutMs)];

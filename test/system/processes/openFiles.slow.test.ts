@@ -1,9 +1,10 @@
 /** Connects more clients than the node's file descriptor limit allows. */
+
 import { connect } from "node:net";
 import { expect, it, onTestFinished } from "vitest";
 import { eventually } from "../../support/eventually.js";
-import { freePorts } from "../../support/freePorts.js";
 import { createProcesses } from "../../support/fixtures.js";
+import { freePorts } from "../../support/freePorts.js";
 
 const maxFiles = 256;
 const KiB = 1024;

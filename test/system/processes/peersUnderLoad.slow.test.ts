@@ -1,17 +1,18 @@
 /** Client load must not starve peer-to-peer traffic. */
+
 import { connect, type Socket } from "node:net";
-import { bytes } from "../../support/bytes.js";
 import { expect, it, onTestFinished } from "vitest";
 import type { Clerk } from "../../../clerk/index.js";
-import { kvServerRpc_Stub, PutAppendArgsCodec } from "../../support/kvServerRpc.js";
-import { MprpcChannel } from "../../../rpc/index.js";
-import { rpcDefaults } from "../../../rpc/options.js";
 import { ByteWriter } from "../../../rpc/byteWriter.js";
 import { pongFlag } from "../../../rpc/frames/framing.js";
-import { eventually } from "../../support/eventually.js";
+import { MprpcChannel } from "../../../rpc/index.js";
+import { rpcDefaults } from "../../../rpc/options.js";
 import { frame } from "../../rpc/wireFrames.js";
-import type { ProcessCluster } from "../../support/processCluster.js";
+import { bytes } from "../../support/bytes.js";
+import { eventually } from "../../support/eventually.js";
 import { closeAfterTest, startProcesses } from "../../support/fixtures.js";
+import { kvServerRpc_Stub, PutAppendArgsCodec } from "../../support/kvServerRpc.js";
+import type { ProcessCluster } from "../../support/processCluster.js";
 
 let cluster: ProcessCluster;
 let clerk: Clerk;

@@ -2,6 +2,7 @@
  * Preloaded into each test process with `node --import`. Emulates Kubernetes DNS by resolving pod names from the file
  * in POD_ADDRESSES.
  */
+
 import dns from "node:dns";
 import { readFileSync } from "node:fs";
 

@@ -1,13 +1,14 @@
 /** Real processes whose data directories are missing or corrupt. */
+
 import { readdir, readFile, writeFile } from "node:fs/promises";
 import path from "node:path";
 import { expect, test } from "vitest";
 import type { Clerk } from "../../../clerk/index.js";
-import { eventually } from "../../support/eventually.js";
 import { waitForVoters } from "../../support/clusterCalls.js";
+import { eventually } from "../../support/eventually.js";
+import { createProcesses, startProcesses } from "../../support/fixtures.js";
 import type { ProcessCluster } from "../../support/processCluster.js";
 import { corruptOnce } from "./corruptOnce.js";
-import { createProcesses, startProcesses } from "../../support/fixtures.js";
 
 let cluster: ProcessCluster;
 let clerk: Clerk;

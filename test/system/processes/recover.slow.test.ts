@@ -3,8 +3,8 @@ import { expect, test } from "vitest";
 import { command } from "../../../cli/data.js";
 import { membersAt, waitForVoters } from "../../support/clusterCalls.js";
 import { eventually } from "../../support/eventually.js";
-import { runInTerminal } from "../../support/terminal.js";
 import { startProcesses } from "../../support/fixtures.js";
+import { runInTerminal } from "../../support/terminal.js";
 
 test("a cluster that lost two of three nodes can be recovered with new nodes", async () => {
   const cluster = await startProcesses(3);

@@ -1,11 +1,12 @@
 /** Replaces every node of a cluster under load, growing and shrinking it along the way. */
+
 import { setTimeout as sleep } from "node:timers/promises";
 import { expect, test } from "vitest";
 import type { Clerk } from "../../../clerk/index.js";
-import { callPauseMs } from "../../support/eventually.js";
 import { Appenders } from "../../support/backgroundLoad.js";
-import { startProcesses } from "../../support/fixtures.js";
 import { addNode, removeNode, replaceNode, settledVoters } from "../../support/clusterCalls.js";
+import { callPauseMs } from "../../support/eventually.js";
+import { startProcesses } from "../../support/fixtures.js";
 
 /** `npm run soak -- members` sets this. */
 const rounds = Number(process.env["MEMBER_ROUNDS"] ?? 1);

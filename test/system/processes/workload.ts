@@ -1,13 +1,13 @@
+import { bytes } from "../../../clerk/codecs.js";
 import { ClerkError, type Clerk } from "../../../clerk/index.js";
+import { BackgroundLoad } from "../../support/backgroundLoad.js";
+import { callPauseMs, eventually } from "../../support/eventually.js";
 import {
   assertLinearizable,
   HistoryRecorder,
   type OperationHandle,
 } from "../../support/linearizability/index.js";
-import { callPauseMs, eventually } from "../../support/eventually.js";
 import type { ProcessCluster } from "../../support/processCluster.js";
-import { BackgroundLoad } from "../../support/backgroundLoad.js";
-import { bytes } from "../../../clerk/codecs.js";
 
 /** Gives each workload fresh keys, because the checker assumes that keys are initially absent. */
 let workloads = 0;

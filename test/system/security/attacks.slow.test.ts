@@ -4,21 +4,21 @@ import { once } from "node:events";
 import { createServer as createPlainServer, type Server, type Socket } from "node:net";
 import { connect as connectTls, createServer as createTlsServer } from "node:tls";
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from "vitest";
-import { CertificateAuthority } from "../../../cli/cert/certificateAuthority.js";
 import { Clerk } from "../../../clerk/index.js";
+import { CertificateAuthority } from "../../../cli/cert/certificateAuthority.js";
 import { realEnvironment } from "../../../lib/environment.js";
 import { platform } from "../../../lib/platform.js";
 import { Access_Stub, raftRpc_Stub } from "../../../proto/index.js";
 import { RpcError } from "../../../rpc/status.js";
 import { tlsDirectory } from "../../../rpc/tls/tlsDirectory.js";
-import { eventually, waitTimeoutMs } from "../../support/eventually.js";
-import { getSampleSize } from "../../support/thorough.js";
 import { getFailure } from "../../clerk/harness.js";
+import { addUser, changeAccess, nodeCredentials, startSecured } from "../../support/access.js";
+import { eventually, waitTimeoutMs } from "../../support/eventually.js";
 import { closeAfterTest } from "../../support/fixtures.js";
 import type { InProcessCluster } from "../../support/inProcessCluster.js";
-import { addUser, changeAccess, nodeCredentials, startSecured } from "../../support/access.js";
-import { readCertificateId } from "../../support/nodeIdentity.js";
 import { listenOnLoopback } from "../../support/listen.js";
+import { readCertificateId } from "../../support/nodeIdentity.js";
+import { getSampleSize } from "../../support/thorough.js";
 
 /** End-to-end attacks on nodes. Each test states which secrets the attacker holds. */
 

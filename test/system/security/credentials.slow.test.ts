@@ -1,4 +1,5 @@
 /** Which credentials are accepted, and which clients get in. */
+
 import { randomBytes } from "node:crypto";
 import { readFile, writeFile } from "node:fs/promises";
 import path from "node:path";
@@ -16,13 +17,13 @@ import { MprpcConfig } from "../../../config/mprpcConfig.js";
 import { startNode } from "../../../embed/index.js";
 import { readSettings } from "../../../kvserver/settings.js";
 import { loadSharedSecret } from "../../../lib/files/secretFile.js";
+import { KeyValueMethods } from "../../../proto/index.js";
 import { callUnary } from "../../../rpc/stub.js";
 import { checkSecret } from "../../../rpc/tls/sharedSecret.js";
 import { eventually } from "../../support/eventually.js";
 import { freePorts } from "../../support/freePorts.js";
 import { requestHttp } from "../../support/httpClient.js";
 import { InProcessCluster, type InProcessOptions } from "../../support/inProcessCluster.js";
-import { KeyValueMethods } from "../../../proto/index.js";
 import { shareTempDir } from "../../support/tempDir.js";
 import { runInTerminal } from "../../support/terminal.js";
 

@@ -1,4 +1,5 @@
 /** Every listener under every abuse by an unauthenticated client: the ledger and the heap return to their baseline. */
+
 import { once } from "node:events";
 import { connect, type Socket } from "node:net";
 import { setTimeout as sleep } from "node:timers/promises";

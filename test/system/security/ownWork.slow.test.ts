@@ -1,4 +1,5 @@
 /** Access control must not deny what the nodes do by themselves. */
+
 import { readdirSync } from "node:fs";
 import { expect, test, vi } from "vitest";
 import { getInternals } from "../../../clerk/clerk.js";

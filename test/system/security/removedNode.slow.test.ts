@@ -1,13 +1,14 @@
 /** Attacks by a removed node that has kept its disk and its certificate. */
+
 import { describe, expect, test } from "vitest";
-import { UserPrincipal } from "../../../kvserver/state/users/clients.js";
-import { KVDescriptor } from "../../../kvserver/api/etcd/gen/services.js";
-import { Tokens } from "../../../kvserver/api/etcd/authTokens.js";
+import type { MemberState } from "../../../cluster/identity/memberFile.js";
 import { quarantine, readMemberState } from "../../../cluster/identity/quarantine.js";
+import { Tokens } from "../../../kvserver/api/etcd/authTokens.js";
+import { KVDescriptor } from "../../../kvserver/api/etcd/gen/services.js";
+import { UserPrincipal } from "../../../kvserver/state/users/clients.js";
 import { silentLogger } from "../../../lib/logger.js";
 import { Access_Stub, Maintenance_Stub, raftRpc_Stub } from "../../../proto/index.js";
 import type { Members } from "../../../raft/core/members.js";
-import type { MemberState } from "../../../cluster/identity/memberFile.js";
 import { MemberKey } from "../../../raft/handshake/memberKey.js";
 import { NodeHandshake } from "../../../raft/handshake/nodeHandshake.js";
 import { PeerDirectory } from "../../../raft/handshake/peerDirectory.js";

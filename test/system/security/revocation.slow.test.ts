@@ -2,6 +2,7 @@
  * Every credential of a user against every way to end it. For node certificates, see removedNode.slow.test.ts, and for
  * the shared secret on the RPC port, sharedSecret.slow.test.ts.
  */
+
 import { randomBytes } from "node:crypto";
 import { cpSync, existsSync, readFileSync, rmSync } from "node:fs";
 import path from "node:path";

@@ -1,4 +1,5 @@
 /** An application with an embedded node, under a fixed request rate. It answers each later message with its latencies. */
+
 import { randomUUID } from "node:crypto";
 import { once } from "node:events";
 import { setTimeout as sleep } from "node:timers/promises";

@@ -1,4 +1,5 @@
 /** What happens to the shop, and what its visitors may notice of each event. */
+
 import assert from "node:assert/strict";
 import { setTimeout as sleep } from "node:timers/promises";
 import type { Instance, Site } from "./site.js";

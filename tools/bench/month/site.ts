@@ -6,6 +6,7 @@
  *     MACHINE/releases/N/application.mjs
  *     MACHINE/releases/N/data -> ../../shared
  */
+
 import { execFile, fork, type ChildProcess } from "node:child_process";
 import { randomBytes } from "node:crypto";
 import * as fs from "node:fs";

@@ -1,4 +1,5 @@
 /** Visitors who arrive at a fixed rate, however slowly the shop responds, and who never retry a request. */
+
 import { randomInt, randomUUID } from "node:crypto";
 import { getErrorMessage } from "../../../lib/errors.js";
 import type { Instance, Site } from "./site.js";

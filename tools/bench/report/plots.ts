@@ -1,4 +1,5 @@
 /** Charts as SVG. Each has its own background, so that it is legible even if a page's theme is not the browser's. */
+
 import { formatFigure, formatRatio } from "../support/results.js";
 
 const width = 800;

@@ -1,4 +1,5 @@
 /** Measures one section in a process of its own, and sends the rows to `main.ts`. Arguments: NAME PLAN_AS_JSON */
+
 import type { Plan, Row } from "../support/results.js";
 
 // This process has its own process group, which includes all servers that the section starts.

@@ -1,4 +1,5 @@
 /** connect-node in its usual configuration for services: the Connect protocol over HTTP/2, with binary messages. */
+
 import { once } from "node:events";
 import { createServer } from "node:http2";
 import type { AddressInfo } from "node:net";

@@ -2,6 +2,7 @@
  * Raw-socket baseline: the server echoes bytes, and the client counts them. It has no framing, call IDs, message codecs,
  * limits or deadlines.
  */
+
 import { once } from "node:events";
 import { connect as connectSocket, createServer, type AddressInfo } from "node:net";
 import type { Caller, Peer } from "./peer.js";

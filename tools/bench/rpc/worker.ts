@@ -1,4 +1,5 @@
 /** A child process of the RPC section: either a server, or a client that generates load on request. */
+
 import { measureLoad, type Load } from "../support/load.js";
 import { peers } from "./peers.js";
 

@@ -1,4 +1,5 @@
 /** Compares what an application of three processes would choose: embedded nodes, etcd3 on etcd, or ioredis on Redis. */
+
 import { fork, type ChildProcess } from "node:child_process";
 import { randomBytes } from "node:crypto";
 import { once } from "node:events";

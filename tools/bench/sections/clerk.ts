@@ -1,4 +1,5 @@
 /** Compares puts and gets through the Clerk with etcd and Redis, each through its own protocol. */
+
 import { randomBytes } from "node:crypto";
 import { Clerk } from "mprpc-raft/clerk";
 import { Cluster, host } from "../support/cluster.js";

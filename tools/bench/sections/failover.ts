@@ -1,4 +1,5 @@
 /** Measures how long a cluster acknowledges no write after its leader is stopped. */
+
 import { setTimeout as sleep } from "node:timers/promises";
 import { KVMethods } from "../../../kvserver/api/etcd/gen/services.js";
 import { Cluster, stores, withClient } from "../support/cluster.js";

@@ -1,4 +1,5 @@
 /** Fills a cluster, and measures write amplification, memory and restarts. */
+
 import { setTimeout as sleep } from "node:timers/promises";
 import { minRequests, runBenchmark } from "../support/benchmarkTool.js";
 import { Cluster, stores, type StoreName } from "../support/cluster.js";

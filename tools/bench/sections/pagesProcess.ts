@@ -1,4 +1,5 @@
 /** One instance of the Express application in pages.ts. It sends its port. Argument: BACKEND_AS_JSON */
+
 import { once } from "node:events";
 import type { AddressInfo } from "node:net";
 import { RedisStore } from "connect-redis";

@@ -1,4 +1,5 @@
 /** Compares the queue with BullMQ, and the live map with ioredis. Redis syncs every write, but has no replicas. */
+
 import * as bullmq from "bullmq";
 import { Redis } from "ioredis";
 import { Clerk } from "mprpc-raft/clerk";

@@ -1,7 +1,8 @@
 /** Compares echo calls across RPC implementations. Each client and each server has its own process. */
+
 import { fork, type ChildProcess } from "node:child_process";
-import type { LoadRequest } from "../rpc/worker.js";
 import { peers } from "../rpc/peers.js";
+import type { LoadRequest } from "../rpc/worker.js";
 import { receiveMessage, supervise } from "../support/processes.js";
 import { measureRounds, type Plan, type Row, type Sample } from "../support/results.js";
 

@@ -1,4 +1,5 @@
 /** Compares one embedded node without peers with `node:sqlite` and Deno KV. */
+
 import { execFile } from "node:child_process";
 import { mkdtemp } from "node:fs/promises";
 import { tmpdir } from "node:os";

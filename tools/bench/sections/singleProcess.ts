@@ -2,6 +2,7 @@
  * Opens a store, and writes and reads a key. Arguments: STORE DIRECTORY [SCALE]
  * With a scale, it also measures the store, and prints the figures as JSON.
  */
+
 import { setTimeout as sleep } from "node:timers/promises";
 import { embeddedStores, type OpenStore } from "../support/embeddedStores.js";
 import { valueBytes, type Sample } from "../support/results.js";

@@ -1,4 +1,5 @@
 /** Compares the start-up time and the idle footprint of embedded nodes with those of etcd processes. */
+
 import { fork, type ChildProcess } from "node:child_process";
 import { mkdtemp } from "node:fs/promises";
 import { tmpdir } from "node:os";

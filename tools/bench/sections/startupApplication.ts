@@ -1,4 +1,5 @@
 /** Starts a node and writes a key. Then it sends the resident bytes that it had before. Argument: OPTIONS_AS_JSON */
+
 import type { StartNodeOptions } from "mprpc-raft";
 
 const bytesBefore = process.memoryUsage.rss();

@@ -1,4 +1,5 @@
 /** Stores that run inside one process. Each is loaded only when it is opened, because loading is measured too. */
+
 import { existsSync } from "node:fs";
 import { createRequire, isBuiltin } from "node:module";
 import path from "node:path";

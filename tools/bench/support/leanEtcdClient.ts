@@ -1,8 +1,9 @@
 import { connect, type Socket } from "node:net";
 import { emptyBuffer } from "../../../lib/bytes.js";
 import { varintBytes } from "../../../lib/varint.js";
-import { tag } from "../../../rpc/handCodec.js";
+import { ByteWriter } from "../../../rpc/byteWriter.js";
 import { prefixBytes } from "../../../rpc/grpc/messageFrames.js";
+import { tag } from "../../../rpc/handCodec.js";
 import {
   Flag,
   frameHeader,
@@ -16,7 +17,6 @@ import {
   writeSettingsAck,
   writeWindowUpdate,
 } from "../../../rpc/http2/frames.js";
-import { ByteWriter } from "../../../rpc/byteWriter.js";
 import type { KvClient } from "./load.js";
 
 const preface = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";

@@ -1,4 +1,5 @@
 /** Child processes and their resource usage. Requires Linux: see proc(5). */
+
 import { spawn, type ChildProcess } from "node:child_process";
 import { once } from "node:events";
 import { readFileSync } from "node:fs";

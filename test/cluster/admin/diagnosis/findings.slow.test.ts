@@ -1,8 +1,8 @@
 import { describe, expect, it, test } from "vitest";
 import { diagnose } from "../../../../cluster/admin/diagnosis/diagnosis.js";
 import { eventually } from "../../../support/eventually.js";
-import { createStatuses } from "../status.js";
 import { startNodes } from "../../../support/fixtures.js";
+import { createStatuses } from "../status.js";
 
 const hourMs = 3_600_000;
 

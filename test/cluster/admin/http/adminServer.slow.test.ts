@@ -1,18 +1,18 @@
-import { text as readText } from "node:stream/consumers";
 import { once } from "node:events";
 import { request as httpRequest, type IncomingMessage } from "node:http";
 import { hostname } from "node:os";
+import { text as readText } from "node:stream/consumers";
 import { afterAll, beforeAll, expect, it } from "vitest";
 import { Queue } from "../../../../clerk/recipes/index.js";
 import type { Overview } from "../../../../cluster/admin/apiTypes.js";
-import type { KeyPage, KeyView, LeaseList } from "../../../../kvserver/api/admin/storeApiTypes.js";
-import { freePorts } from "../../../support/freePorts.js";
-import { AccessMethods } from "../../../../proto/index.js";
-import { callUnary } from "../../../../rpc/stub.js";
-import { MprpcChannel } from "../../../../rpc/mprpcChannel.js";
 import { startTestCluster, type TestCluster } from "../../../../embed/testing/index.js";
+import type { KeyPage, KeyView, LeaseList } from "../../../../kvserver/api/admin/storeApiTypes.js";
+import { AccessMethods } from "../../../../proto/index.js";
+import { MprpcChannel } from "../../../../rpc/mprpcChannel.js";
+import { callUnary } from "../../../../rpc/stub.js";
 import { rawClient } from "../../../rpc/support.js";
 import { eventually, waitForDiagnosis, waitTimeoutMs } from "../../../support/eventually.js";
+import { freePorts } from "../../../support/freePorts.js";
 
 let cluster: TestCluster;
 let port: number;

@@ -1,6 +1,6 @@
 import { once } from "node:events";
-import { type IncomingMessage } from "node:http";
 import { writeFileSync } from "node:fs";
+import { type IncomingMessage } from "node:http";
 import { request } from "node:https";
 import { expect, test } from "vitest";
 import { servePages } from "../../../../cluster/admin/http/adminServer.js";

@@ -1,4 +1,5 @@
 /** The admin port of a cluster with a shared secret. */
+
 import { randomBytes } from "node:crypto";
 import { once } from "node:events";
 import { get as getPlain, type IncomingMessage } from "node:http";

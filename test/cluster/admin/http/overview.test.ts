@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
-import { buildOverview } from "../../../../cluster/admin/http/overview.js";
 import type { ClusterView } from "../../../../cluster/admin/clusterView.js";
+import { buildOverview } from "../../../../cluster/admin/http/overview.js";
 import type { NodeStatus } from "../../../../proto/nodeStatus.js";
 import { createStatuses } from "../status.js";
 

@@ -1,5 +1,4 @@
 import { execFileSync } from "node:child_process";
-import { bytes } from "../../../support/bytes.js";
 import { expect, test } from "vitest";
 import type { Namespace } from "../../../../clerk/index.js";
 import { cron, listSchedules, Queue } from "../../../../clerk/recipes/index.js";
@@ -15,6 +14,7 @@ import { command as queueCommand } from "../../../../cli/queue.js";
 import type { JobOverview } from "../../../../kvserver/api/admin/storeApiTypes.js";
 import { MiB } from "../../../../lib/bytes.js";
 import { AccessMethods } from "../../../../proto/index.js";
+import { bytes } from "../../../support/bytes.js";
 import { eventually, waitForDiagnosis, waitTimeoutMs } from "../../../support/eventually.js";
 import { closeAfterTest, startNodes } from "../../../support/fixtures.js";
 import { outputOf, runInTerminal } from "../../../support/terminal.js";

@@ -1,5 +1,4 @@
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from "vitest";
-import { bytes } from "../../../support/bytes.js";
 import type { Overview } from "../../../../cluster/admin/apiTypes.js";
 import {
   maxListed,
@@ -10,6 +9,7 @@ import {
 } from "../../../../kvserver/api/admin/storeApiTypes.js";
 import { AccessMethods } from "../../../../proto/index.js";
 import { OperationKind } from "../../../../proto/keyValue.js";
+import { bytes } from "../../../support/bytes.js";
 import { eventually, waitTimeoutMs } from "../../../support/eventually.js";
 import { freePorts } from "../../../support/freePorts.js";
 import { InProcessCluster } from "../../../support/inProcessCluster.js";

@@ -1,6 +1,6 @@
 import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
-import { MiB } from "../../../../lib/bytes.js";
 import { KVDescriptor } from "../../../../kvserver/api/etcd/gen/services.js";
+import { MiB } from "../../../../lib/bytes.js";
 import { Access_Stub } from "../../../../proto/index.js";
 import { MprpcController, RpcStatus } from "../../../../rpc/index.js";
 import { HealthMethods } from "../../../../rpc/services/gen/services.js";

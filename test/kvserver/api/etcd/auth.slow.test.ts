@@ -3,9 +3,9 @@ import {
   AuthDescriptor,
   MaintenanceDescriptor,
 } from "../../../../kvserver/api/etcd/gen/services.js";
+import { steadyLeader } from "../../../support/inProcessCluster.js";
 import type { Outcome } from "./caller.js";
 import { shareEtcdPorts } from "./etcdPorts.js";
-import { steadyLeader } from "../../../support/inProcessCluster.js";
 
 const ports = shareEtcdPorts(3, steadyLeader);
 

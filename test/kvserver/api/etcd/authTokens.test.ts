@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
-import { UserPrincipal } from "../../../../kvserver/state/users/clients.js";
 import { Tokens } from "../../../../kvserver/api/etcd/authTokens.js";
+import { UserPrincipal } from "../../../../kvserver/state/users/clients.js";
 
 test("a cached token becomes invalid when the membership secret changes", () => {
   let secret = "old";

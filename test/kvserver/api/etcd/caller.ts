@@ -6,14 +6,14 @@ import {
   type ServiceError,
 } from "@grpc/grpc-js";
 import { AuthDescriptor, KVDescriptor } from "../../../../kvserver/api/etcd/gen/services.js";
-import type { MethodDescriptor, ServiceDescriptor } from "../../../../rpc/service.js";
 import { ByteWriter } from "../../../../rpc/byteWriter.js";
-
+import type { MethodDescriptor, ServiceDescriptor } from "../../../../rpc/service.js";
 import { eventually } from "../../../support/eventually.js";
 
 /** The result of a call: a reply, or an error status and message. */
 export type Outcome =
-  { readonly reply: unknown } | { readonly status: number; readonly text: string };
+  | { readonly reply: unknown }
+  | { readonly status: number; readonly text: string };
 
 /** Calls the etcd API with the official gRPC client. */
 export class Caller {

@@ -1,5 +1,5 @@
-import { copyFileSync, readFileSync } from "node:fs";
 import { once } from "node:events";
+import { copyFileSync, readFileSync } from "node:fs";
 import { request } from "node:https";
 import { json } from "node:stream/consumers";
 import { connect } from "node:tls";

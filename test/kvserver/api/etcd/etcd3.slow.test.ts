@@ -2,8 +2,8 @@ import { once } from "node:events";
 import { Etcd3 } from "etcd3";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { AuthDescriptor } from "../../../../kvserver/api/etcd/gen/services.js";
-import { Caller } from "./caller.js";
 import { InProcessCluster } from "../../../support/inProcessCluster.js";
+import { Caller } from "./caller.js";
 
 let cluster: InProcessCluster;
 let client: Etcd3;

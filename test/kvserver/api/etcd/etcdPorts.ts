@@ -1,6 +1,6 @@
 import { afterAll, beforeAll } from "vitest";
-import { Caller } from "./caller.js";
 import { InProcessCluster } from "../../../support/inProcessCluster.js";
+import { Caller } from "./caller.js";
 
 /** A cluster shared by all tests in a file. `callers` and `cluster` are set before the first test runs. */
 export interface SharedPorts {

@@ -6,17 +6,17 @@ import { command as data } from "../../../../cli/data.js";
 import { command as restore } from "../../../../cli/restore.js";
 import { ElectionDescriptor, LockDescriptor } from "../../../../kvserver/api/etcd/gen/services.js";
 import { toHex } from "../../../../lib/bytes.js";
-import { eventually } from "../../../support/eventually.js";
-import { freePorts } from "../../../support/freePorts.js";
-import { Caller } from "./caller.js";
-import { environment, etcdctl } from "./etcdctl.js";
-import { RealEtcd } from "./realEtcd.js";
-import { InProcessCluster } from "../../../support/inProcessCluster.js";
 import { addUser, changeAccess, startSecured } from "../../../support/access.js";
+import { eventually } from "../../../support/eventually.js";
 import { closeAfterTest, startNodes } from "../../../support/fixtures.js";
+import { freePorts } from "../../../support/freePorts.js";
+import { InProcessCluster } from "../../../support/inProcessCluster.js";
 import { tempDir } from "../../../support/tempDir.js";
 import { runInTerminal } from "../../../support/terminal.js";
 import { hasTool } from "../../../support/tools.js";
+import { Caller } from "./caller.js";
+import { environment, etcdctl } from "./etcdctl.js";
+import { RealEtcd } from "./realEtcd.js";
 
 /** A `LockResponse` or a `CampaignResponse`. */
 interface Won {

@@ -1,4 +1,5 @@
 /** Sends the same JSON to etcd's gateway and to a node, and compares the responses. */
+
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { eventually } from "../../../support/eventually.js";
 import { openHttp, requestHttp } from "../../../support/httpClient.js";

@@ -1,8 +1,6 @@
 import { describe, expect, onTestFinished, test, vi } from "vitest";
-import { bytes } from "../../../support/bytes.js";
 import { toPromise } from "../../../../cluster/requestError.js";
 import { toLeaseId } from "../../../../kvserver/api/etcd/convert.js";
-import { MprpcController } from "../../../../rpc/mprpcController.js";
 import type { etcdserverpb } from "../../../../kvserver/api/etcd/gen/messages.js";
 import {
   KVDescriptor,
@@ -11,6 +9,8 @@ import {
 } from "../../../../kvserver/api/etcd/gen/services.js";
 import { toTxn } from "../../../../kvserver/api/etcd/requests.js";
 import { WalPersister } from "../../../../raft/persister/walPersister.js";
+import { MprpcController } from "../../../../rpc/mprpcController.js";
+import { bytes } from "../../../support/bytes.js";
 import { waitTimeoutMs } from "../../../support/eventually.js";
 import { closeAfterTest, startNodes } from "../../../support/fixtures.js";
 import { steadyLeader } from "../../../support/inProcessCluster.js";

@@ -1,6 +1,6 @@
 /** Differential tests: the same requests go to etcd and to a node, and the responses must match. */
+
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
-import { latin1Bytes } from "../../../support/bytes.js";
 import {
   ElectionDescriptor,
   KVDescriptor,
@@ -8,12 +8,13 @@ import {
   LockDescriptor,
   WatchDescriptor,
 } from "../../../../kvserver/api/etcd/gen/services.js";
+import { latin1Bytes } from "../../../support/bytes.js";
+import { InProcessCluster } from "../../../support/inProcessCluster.js";
 import { Prng } from "../../../support/prng.js";
 import { hasTool } from "../../../support/tools.js";
 import { Caller, type Outcome, type Stream } from "./caller.js";
 import { leases, RandomRequests, type RandomRequest } from "./randomRequests.js";
 import { getEtcdVersion, RealEtcd } from "./realEtcd.js";
-import { InProcessCluster } from "../../../support/inProcessCluster.js";
 
 const seed = Number(process.env.ETCD_SEED ?? 1);
 const requestCount = Number(process.env.ETCD_REQUESTS ?? 300);

@@ -1,4 +1,5 @@
 /** These tests check that an etcd client cannot make a node's memory grow without bound. */
+
 import { once } from "node:events";
 import { connect } from "node:http2";
 import { beforeAll, describe, expect, onTestFinished, test } from "vitest";

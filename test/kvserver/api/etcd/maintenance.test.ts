@@ -9,8 +9,8 @@ import {
   MaintenanceDescriptor,
 } from "../../../../kvserver/api/etcd/gen/services.js";
 import { Relation, Target } from "../../../../proto/keyValue.js";
-import { RpcStatus } from "../../../../rpc/status.js";
 import { HealthDescriptor } from "../../../../rpc/services/gen/services.js";
+import { RpcStatus } from "../../../../rpc/status.js";
 import type { Caller, Outcome } from "./caller.js";
 import { shareEtcdPorts } from "./etcdPorts.js";
 

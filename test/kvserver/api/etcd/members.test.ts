@@ -5,10 +5,10 @@ import {
   KVDescriptor,
   MaintenanceDescriptor,
 } from "../../../../kvserver/api/etcd/gen/services.js";
-import type { Outcome } from "./caller.js";
-import { shareEtcdPorts } from "./etcdPorts.js";
 import { eventually } from "../../../support/eventually.js";
 import { steadyLeader } from "../../../support/inProcessCluster.js";
+import type { Outcome } from "./caller.js";
+import { shareEtcdPorts } from "./etcdPorts.js";
 
 /** Node 0 is the initial leader. An etcd member ID is the node ID plus 1. */
 const ports = shareEtcdPorts(3, steadyLeader);

@@ -1,4 +1,5 @@
 /** What etcd 3.7 responds to each method, by caller and with or without a quorum. See methods.slow.test.ts. */
+
 import { etcdserverpb as pb } from "../../../../kvserver/api/etcd/gen/messages.js";
 import { latin1Bytes } from "../../../support/bytes.js";
 

@@ -1,4 +1,5 @@
 /** Differential test of who may call each method, and of what a node still answers without a quorum. */
+
 import { readFileSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
 import type { ServiceError } from "@grpc/grpc-js";

@@ -10,9 +10,9 @@ import {
 import type { Logger } from "../../../../lib/logger.js";
 import type { ServiceDescriptor } from "../../../../rpc/service.js";
 import { eventually } from "../../../support/eventually.js";
-import { Caller, type Outcome } from "./caller.js";
 import { closeAfterTest, startNodes } from "../../../support/fixtures.js";
 import { InProcessCluster } from "../../../support/inProcessCluster.js";
+import { Caller, type Outcome } from "./caller.js";
 
 const anonymous = { status: 3, text: "etcdserver: user name is empty" };
 const denied = { status: 7, text: "etcdserver: permission denied" };

@@ -1,16 +1,16 @@
 import { expect, test } from "vitest";
+import { AuthService } from "../../../../kvserver/api/etcd/authService.js";
+import type { Tokens } from "../../../../kvserver/api/etcd/authTokens.js";
+import type { Backend } from "../../../../kvserver/api/etcd/backend.js";
+import type { etcdserverpb } from "../../../../kvserver/api/etcd/gen/messages.js";
 import {
   applyAccessChange,
   type ChangeRequest,
 } from "../../../../kvserver/api/native/accessChange.js";
 import { decodeDocument } from "../../../../kvserver/state/users/accessDocument.js";
-import { AuthService } from "../../../../kvserver/api/etcd/authService.js";
-import type { etcdserverpb } from "../../../../kvserver/api/etcd/gen/messages.js";
-import type { Backend } from "../../../../kvserver/api/etcd/backend.js";
-import type { Tokens } from "../../../../kvserver/api/etcd/authTokens.js";
 import { noBytes } from "../../../../lib/bytes.js";
-import type { MethodDescriptor } from "../../../../rpc/service.js";
 import { MprpcController } from "../../../../rpc/mprpcController.js";
+import type { MethodDescriptor } from "../../../../rpc/service.js";
 import { encode } from "../../../support/encoding.js";
 
 /** Simulates leaders that fail right after applying a change, so that it is retried on the next leader. */

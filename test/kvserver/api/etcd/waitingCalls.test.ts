@@ -1,7 +1,7 @@
 import { expect, test } from "vitest";
+import type { Backend } from "../../../../kvserver/api/etcd/backend.js";
 import { LockDescriptor } from "../../../../kvserver/api/etcd/gen/services.js";
 import { LockService } from "../../../../kvserver/api/etcd/lockServices.js";
-import type { Backend } from "../../../../kvserver/api/etcd/backend.js";
 import { wrapService } from "../../../../kvserver/api/etcd/wrapService.js";
 import { OperationKind, type KvOperation } from "../../../../proto/keyValue.js";
 import { startGrpc } from "../../../rpc/grpc/support.js";

@@ -10,9 +10,9 @@ import { WatchStream, type WatchBackend } from "../../../../kvserver/api/etcd/wa
 import { wrapMethod } from "../../../../kvserver/api/etcd/wrapService.js";
 import { MprpcController } from "../../../../rpc/mprpcController.js";
 import { encode } from "../../../support/encoding.js";
+import { collectGarbage } from "../../../support/memory.js";
 import { WatchedNode } from "../../watch/watchedNode.js";
 import { comparable } from "./caller.js";
-import { collectGarbage } from "../../../support/memory.js";
 
 const codec = wrapMethod(WatchMethods.Watch).response;
 

@@ -1,5 +1,4 @@
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
-import { bytes } from "../../../support/bytes.js";
 import { KeyValueMethods } from "../../../../proto/index.js";
 import {
   endOfKeys,
@@ -12,6 +11,7 @@ import {
 } from "../../../../proto/keyValue.js";
 import { writeMethod, writeRequestCodec, type Init } from "../../../../proto/keyValueCodecs.js";
 import type { ByteWriter } from "../../../../rpc/byteWriter.js";
+import { bytes } from "../../../support/bytes.js";
 import { InProcessCluster } from "../../../support/inProcessCluster.js";
 
 const invalid = { code: "INVALID_ARGUMENT" };

@@ -1,5 +1,4 @@
 import * as fc from "fast-check";
-import { bytes } from "../../../support/bytes.js";
 import { describe, expect, test } from "vitest";
 import { ArchiveError } from "../../../../kvserver/state/cpp/boostArchive.js";
 import {
@@ -7,6 +6,7 @@ import {
   decodeBoostOp,
   encodeBoostOp,
 } from "../../../../kvserver/state/cpp/boostOp.js";
+import { bytes } from "../../../support/bytes.js";
 import { readOriginalRaftState, readOriginalSnapshot } from "../../../support/cpp/originalFiles.js";
 import { fromHex, toHex, vectors } from "../../../system/interop/vectorFiles.js";
 import { createOp } from "../../commands.js";

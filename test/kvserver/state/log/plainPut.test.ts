@@ -1,5 +1,4 @@
 import fc from "fast-check";
-import { bytes } from "../../../support/bytes.js";
 import { expect, test } from "vitest";
 import {
   batchKind,
@@ -11,8 +10,9 @@ import {
 } from "../../../../kvserver/state/log/entries.js";
 import { decodePlainPut } from "../../../../kvserver/state/log/plainPut.js";
 import { OperationKind } from "../../../../proto/keyValue.js";
-import { createWrite } from "../../commands.js";
+import { bytes } from "../../../support/bytes.js";
 import { emptyPut } from "../../../support/linearizability/revisions/handMade.js";
+import { createWrite } from "../../commands.js";
 
 const ids = { clientId: bytes("client"), requestId: 300, firstUnfinished: 299 };
 const pair = { key: bytes("key"), value: new Uint8Array(500).fill(7) };

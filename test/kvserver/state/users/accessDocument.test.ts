@@ -1,12 +1,13 @@
 /** Tests users and roles in snapshots. The state machine treats the access document as opaque. */
+
 import { expect, test } from "vitest";
-import { bytes } from "../../../support/bytes.js";
-import { encodeAccess } from "../../../../kvserver/state/log/entries.js";
 import { SnapshotFormatError } from "../../../../cluster/rawStateMachine.js";
 import type { KvStateMachine } from "../../../../kvserver/state/kvStateMachine.js";
+import { encodeAccess } from "../../../../kvserver/state/log/entries.js";
 import { restoreState } from "../../../../kvserver/state/stateRestore.js";
 import { snapshotState } from "../../../../kvserver/state/stateSnapshot.js";
 import { replicated } from "../../../../proto/limits.js";
+import { bytes } from "../../../support/bytes.js";
 import { createWrite, machineOfVersion2, stateDigest } from "../../commands.js";
 
 const headerBytes = 120;

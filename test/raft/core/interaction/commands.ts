@@ -1,7 +1,7 @@
 import type { Member, Members } from "../../../../raft/core/index.js";
 import { bytes } from "../../../support/bytes.js";
-import { ScriptCluster } from "./scriptCluster.js";
 import { entriesText, formatPosition } from "./format.js";
+import { ScriptCluster } from "./scriptCluster.js";
 
 type Command = (args: readonly string[]) => readonly string[];
 

@@ -1,3 +1,4 @@
+import { EntryType } from "../../../../raft/core/clusterVersions.js";
 import type {
   LogEntry,
   OutgoingRequest,
@@ -6,8 +7,6 @@ import type {
   RequestVote,
   SnapshotMeta,
 } from "../../../../raft/core/index.js";
-
-import { EntryType } from "../../../../raft/core/clusterVersions.js";
 import { decodeMembers, type Members } from "../../../../raft/core/members.js";
 
 /** Formats a core's input and output for the scripts. */

@@ -12,8 +12,8 @@ import {
   deliverRequest,
   minElectionTimeoutMs,
 } from "../harness.js";
-import { ScriptNode, type Outlet, type StartingLog } from "./scriptNode.js";
 import { replyText, requestText, snapshotText } from "./format.js";
+import { ScriptNode, type Outlet, type StartingLog } from "./scriptNode.js";
 
 interface Message {
   readonly from: number;

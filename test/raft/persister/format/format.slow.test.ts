@@ -1,4 +1,5 @@
 /** A Python reader, written solely from docs/reference/storage.md, must agree with the production code. */
+
 import { execFile } from "node:child_process";
 import { createHash } from "node:crypto";
 import { readFileSync } from "node:fs";
@@ -8,10 +9,10 @@ import { beforeEach, describe, expect, it } from "vitest";
 import { StorageError } from "../../../../lib/files/storageError.js";
 import { WalPersister } from "../../../../raft/persister/walPersister.js";
 import { Prng } from "../../../support/prng.js";
-import { getSampleSize } from "../../../support/thorough.js";
-import { entries, entry, save, writeSnapshot } from "../support.js";
 import { tempDir } from "../../../support/tempDir.js";
+import { getSampleSize } from "../../../support/thorough.js";
 import { hasTool } from "../../../support/tools.js";
+import { entries, entry, save, writeSnapshot } from "../support.js";
 
 const hasPython = hasTool("python3");
 

@@ -1,7 +1,8 @@
 /** Entries that are not kept in memory are read from the WAL. */
+
 import { expect, test } from "vitest";
-import type { LogEntry } from "../../../../raft/core/types.js";
 import type { StorageFs } from "../../../../lib/files/storageFs.js";
+import type { LogEntry } from "../../../../raft/core/types.js";
 import { MemoryDisk } from "../../../support/memoryDisk.js";
 import {
   big,

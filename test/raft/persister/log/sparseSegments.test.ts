@@ -3,8 +3,8 @@ import { join } from "node:path";
 import { beforeEach, expect, test } from "vitest";
 import { nodeFs } from "../../../../lib/files/nodeFs.js";
 import { WalPersister } from "../../../../raft/persister/walPersister.js";
-import { entry, readLog, save } from "../support.js";
 import { tempDir } from "../../../support/tempDir.js";
+import { entry, readLog, save } from "../support.js";
 
 const segmentBytes = 1024 * 1024;
 const blockBytes = 512;

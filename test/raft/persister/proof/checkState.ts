@@ -1,10 +1,11 @@
 /** Checks that a directory recovers to a state allowed by the durability guarantees. */
+
 import assert from "node:assert/strict";
-import type { RecoveredState } from "../../../../raft/persister/persister.js";
 import type { StorageFs } from "../../../../lib/files/storageFs.js";
+import type { RecoveredState } from "../../../../raft/persister/persister.js";
 import { WalPersister } from "../../../../raft/persister/walPersister.js";
-import { describeLog, matches, nothing } from "../logModel.js";
 import { type Files, MemoryDisk } from "../../../support/memoryDisk.js";
+import { describeLog, matches, nothing } from "../logModel.js";
 import { directory, readSnapshot, save } from "../support.js";
 import { openOptions, type Guarantees, stateAt } from "./workload.js";
 

@@ -1,4 +1,5 @@
 /** Generates every kind of corruption of a directory's files, one at a time. */
+
 import type { Files } from "../../../support/memoryDisk.js";
 
 export interface Corruption {

@@ -6,8 +6,9 @@
  *   torn. The file has either its old length, or its new length with zeros in the gaps;
  * - names: any subset of the directory changes since its last fsync. A rename is atomic.
  */
-import type { Prng } from "../../../support/prng.js";
+
 import { type Files, overwrite } from "../../../support/memoryDisk.js";
+import type { Prng } from "../../../support/prng.js";
 import type { DiskOperation } from "../../../support/recordingDisk.js";
 
 const sectorBytes = 512;

@@ -3,20 +3,21 @@
  * exactly the acknowledged data, even if the power fails soon after it. `npm run soak -- storage` tries every call; `npm
  * test` tries a sample.
  */
+
 import assert from "node:assert/strict";
 import { beforeAll, expect, test } from "vitest";
-import type { HardState } from "../../../../raft/core/types.js";
 import { StorageError } from "../../../../lib/files/storageError.js";
+import type { HardState } from "../../../../raft/core/types.js";
 import { WalPersister } from "../../../../raft/persister/walPersister.js";
-import { Prng } from "../../../support/prng.js";
+import { type Fault, FaultyDisk } from "../../../support/faultyDisk.js";
 import type { MemoryDisk } from "../../../support/memoryDisk.js";
+import { Prng } from "../../../support/prng.js";
+import { isThorough } from "../../../support/thorough.js";
 import { directory, save } from "../support.js";
-import { type RecoveryCase, recoveryCases } from "./recoveryCases.js";
 import { exactly, openAndCheck } from "./checkState.js";
 import { aftermaths, failures, getErrorCode, shortWrites, trying } from "./failures.js";
-import { type Fault, FaultyDisk } from "../../../support/faultyDisk.js";
+import { type RecoveryCase, recoveryCases } from "./recoveryCases.js";
 import { openOptions, type Guarantees } from "./workload.js";
-import { isThorough } from "../../../support/thorough.js";
 
 const isFull = process.env["STORAGE_PROOF"] === "full";
 const stateStride = isFull ? 1 : isThorough ? 499 : 1_499;

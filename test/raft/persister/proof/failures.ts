@@ -1,7 +1,8 @@
 /** Disk faults to inject, and the events that may follow before the next start. */
-import type { Prng } from "../../../support/prng.js";
-import type { MemoryDisk } from "../../../support/memoryDisk.js";
+
 import type { Fault } from "../../../support/faultyDisk.js";
+import type { MemoryDisk } from "../../../support/memoryDisk.js";
+import type { Prng } from "../../../support/prng.js";
 
 const failing = (errno: string, when: "before" | "midway" | "after", lasts = false): Fault => ({
   kind: "error",

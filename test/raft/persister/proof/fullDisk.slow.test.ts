@@ -2,15 +2,16 @@
  * Runs the workload on real file systems of every size too small for it. Data acknowledged before the disk filled up
  * must be recovered once space is available.
  */
+
 import assert from "node:assert/strict";
 import { join } from "node:path";
 import { beforeEach, expect, test } from "vitest";
 import { nodeFs } from "../../../../lib/files/nodeFs.js";
 import { StorageError } from "../../../../lib/files/storageError.js";
+import { tempDir } from "../../../support/tempDir.js";
 import { Tmpfs } from "../../../support/tmpfs.js";
 import { openAndCheck } from "./checkState.js";
 import { StorageWorkload, runWorkload } from "./workload.js";
-import { tempDir } from "../../../support/tempDir.js";
 
 const pageKibibytes = 4;
 const enoughKibibytes = 4096;

@@ -1,11 +1,12 @@
 /** Directories left by crashes, I/O errors and corruption: one for each recovery path. */
-import { Prng } from "../../../support/prng.js";
-import { MemoryDisk } from "../../../support/memoryDisk.js";
-import { directory, flip, readRecords, segmentPath } from "../support.js";
+
 import { WalPersister } from "../../../../raft/persister/walPersister.js";
+import { type Fault, FaultyDisk } from "../../../support/faultyDisk.js";
+import { MemoryDisk } from "../../../support/memoryDisk.js";
+import { Prng } from "../../../support/prng.js";
+import { directory, flip, readRecords, segmentPath } from "../support.js";
 import { DiskImage } from "./crashStates.js";
 import { aftermaths, failures } from "./failures.js";
-import { type Fault, FaultyDisk } from "../../../support/faultyDisk.js";
 import { StorageWorkload, runWorkload, openOptions, type Guarantees, record } from "./workload.js";
 
 export interface RecoveryCase {

@@ -1,11 +1,12 @@
 /** A miniature node storage workload that tracks the durability guarantees at each step. */
-import type { LogEntry, HardState, SnapshotMeta } from "../../../../raft/core/types.js";
+
 import type { StorageFs } from "../../../../lib/files/storageFs.js";
+import type { LogEntry, HardState, SnapshotMeta } from "../../../../raft/core/types.js";
 import { WalPersister } from "../../../../raft/persister/walPersister.js";
 import type { Prng } from "../../../support/prng.js";
+import { type Recorded, RecordingDisk } from "../../../support/recordingDisk.js";
 import { type LogState, nothing, getIntermediateStates } from "../logModel.js";
 import { directory, segmentBytes, writeSnapshot } from "../support.js";
-import { type Recorded, RecordingDisk } from "../../../support/recordingDisk.js";
 
 /** The states that a recovery may return. */
 export interface Guarantees {

@@ -1,4 +1,5 @@
 /** The client side of the cases in gRPC's doc/interop-test-descriptions.md, under the same names. */
+
 import assert from "node:assert/strict";
 import { MprpcController, type RpcChannel } from "../../../../rpc/index.js";
 import { MessageQueue } from "../../../../rpc/streams/messageQueue.js";

@@ -1,8 +1,8 @@
 import { isThorough } from "../../../support/thorough.js";
-import { runScenario, waitForApplied, waitForLeader } from "./helpers.js";
-import { electionMs } from "../seeds.js";
-import type { ServerCluster } from "../../servers/servers.js";
 import { reliableNetwork } from "../../network.js";
+import type { ServerCluster } from "../../servers/servers.js";
+import { electionMs } from "../seeds.js";
+import { runScenario, waitForApplied, waitForLeader } from "./helpers.js";
 
 export interface AppendsOptions {
   readonly seed: number;

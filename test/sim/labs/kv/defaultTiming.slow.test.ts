@@ -1,4 +1,5 @@
 /** Servers with their default election timeout, in simulated time. */
+
 import { describe, expect, test } from "vitest";
 import { toLimits } from "../../../../clerk/adapters/timeout.js";
 import { nodeRaftDefaults } from "../../../../cluster/settings.js";

@@ -1,4 +1,5 @@
 /** Helpers for the tests ported from the MIT 6.5840 KV lab. */
+
 import type { KvOptions } from "../../../../kvserver/options.js";
 import { raftDefaults } from "../../../../raft/options.js";
 import { sameMembers } from "../../memberChanges.js";

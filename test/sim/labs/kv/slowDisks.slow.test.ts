@@ -3,10 +3,10 @@ import { clerkDefaults } from "../../../../clerk/options.js";
 import { maxSyncMs } from "../../../../raft/core/coreOptions.js";
 import { raftDefaults } from "../../../../raft/options.js";
 import { getSampleSize } from "../../../support/thorough.js";
+import type { ServerCluster } from "../../servers/servers.js";
 import { healthyDisk, type DiskTuning } from "../../servers/serverTuning.js";
 import type { SimServer } from "../../servers/simServer.js";
 import { createLinks, runScenario, waitForApplied, waitForLeader } from "./helpers.js";
-import type { ServerCluster } from "../../servers/servers.js";
 
 /* Tests full servers and Clerks with the real RPC layer and default timeouts, on slow disks or slow links. */
 

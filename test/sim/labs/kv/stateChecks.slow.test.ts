@@ -1,7 +1,7 @@
 import { expect, test } from "vitest";
-import { runScenario, waitForApplied, waitForLeader } from "./helpers.js";
 import type { ServerCluster } from "../../servers/servers.js";
 import type { SimServer } from "../../servers/simServer.js";
+import { runScenario, waitForApplied, waitForLeader } from "./helpers.js";
 
 /*
  * Injects bit flips into server memory to test divergence detection. False positives are covered by the other

@@ -1,4 +1,5 @@
 /** Helpers for the tests ported from the MIT 6.5840 Raft lab. */
+
 import type { CoreNode } from "../../core/coreNode.js";
 import { startCores, type CoreCluster } from "../../core/cores.js";
 import { steadyTuning, type CoreTuning, type NodeTuning } from "../../core/coreTuning.js";

@@ -1,7 +1,9 @@
 import { describe, expect, test } from "vitest";
 import type { CoreNode } from "../../core/coreNode.js";
-import { churn } from "./churn.js";
+import type { CoreCluster } from "../../core/cores.js";
+import { reliableNetwork, lateNetwork } from "../../network.js";
 import { electionMs, getSeeds } from "../seeds.js";
+import { churn } from "./churn.js";
 import {
   agree,
   agreeOnAll,
@@ -12,8 +14,6 @@ import {
   waitForLeader,
   waitUntil,
 } from "./helpers.js";
-import type { CoreCluster } from "../../core/cores.js";
-import { reliableNetwork, lateNetwork } from "../../network.js";
 
 /* The Raft lab of MIT 6.5840, part C: persistence and unreliable networks. Titles start with the lab's test names. */
 

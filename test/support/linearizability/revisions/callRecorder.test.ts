@@ -1,7 +1,7 @@
 import { expect, test } from "vitest";
 import { RpcStatus } from "../../../../rpc/status.js";
-import type { FakeRequest } from "../../fakeNode.js";
 import { harness, whileTimePasses } from "../../../clerk/harness.js";
+import type { FakeRequest } from "../../fakeNode.js";
 import { CallRecorder } from "./callRecorder.js";
 import { counted, createLog } from "./handMade.js";
 import { checkTransactions } from "./transactions.js";

@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
-import { latin1Bytes } from "../../bytes.js";
 import { SkipList } from "../../../../kvserver/skipList.js";
+import { latin1Bytes } from "../../bytes.js";
 import { ChangeLog, type Replica } from "./changeLog.js";
 
 const replica = (): Replica & { readonly data: SkipList } => {

@@ -1,7 +1,8 @@
 /** The changes that the replicas applied at each revision: the ground truth for the checkers. */
+
+import type { Version, VersionedStore } from "../../../../kvserver/mvcc/versionedStore.js";
 import { equalBytes, toLatin1, noBytes } from "../../../../lib/bytes.js";
 import type { Range } from "../../../../proto/keyValue.js";
-import type { Version, VersionedStore } from "../../../../kvserver/mvcc/versionedStore.js";
 import { isInRange, drainCursor } from "../../modelStore.js";
 import { showBytes } from "../explain.js";
 import { HistoryError } from "../operation.js";

@@ -1,4 +1,5 @@
 /** Checks mutual exclusion for locks and the permit limit for semaphores. */
+
 import { HistoryError } from "../operation.js";
 
 /** An interval during which a permit was held continuously. */

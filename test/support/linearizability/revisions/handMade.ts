@@ -1,6 +1,7 @@
 /** Shorthands for hand-written transactions and logs. Keys and values are strings. */
+
+import { SkipList } from "../../../../kvserver/skipList.js";
 import { noBytes } from "../../../../lib/bytes.js";
-import { latin1Bytes } from "../../bytes.js";
 import {
   OperationKind,
   Outcome,
@@ -14,7 +15,7 @@ import {
 } from "../../../../proto/keyValue.js";
 import { createRead } from "../../../../proto/keyValueParts.js";
 import { createOperation } from "../../../../proto/writeRequestCodec.js";
-import { SkipList } from "../../../../kvserver/skipList.js";
+import { latin1Bytes } from "../../bytes.js";
 import { ChangeLog } from "./changeLog.js";
 import type { StoreResponse, ReadCall, WriteCall } from "./storeCall.js";
 import type { Steps } from "./transactionModel.js";

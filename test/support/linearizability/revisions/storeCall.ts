@@ -1,4 +1,5 @@
 /** A call to the `KeyValue` service, and its response. */
+
 import type { Outcome, ReadRequest, Result } from "../../../../proto/keyValue.js";
 import { showBytes } from "../explain.js";
 import type { Steps } from "./transactionModel.js";

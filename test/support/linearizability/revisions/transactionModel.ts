@@ -2,6 +2,7 @@
  * An independent reference model of the transaction semantics in keyValue.proto. It copies the state on every step and
  * does not track which leases exist.
  */
+
 import { toLatin1, noBytes } from "../../../../lib/bytes.js";
 import {
   OperationKind,

@@ -1,6 +1,7 @@
 import { describe, expect, test } from "vitest";
 import { Outcome } from "../../../../proto/keyValue.js";
 import { HistoryError } from "../index.js";
+import type { ChangeLog } from "./changeLog.js";
 import {
   add,
   append,
@@ -19,7 +20,6 @@ import {
   unchanged,
   write,
 } from "./handMade.js";
-import type { ChangeLog } from "./changeLog.js";
 import type { StoreCall } from "./storeCall.js";
 import { checkTransactions } from "./transactions.js";
 

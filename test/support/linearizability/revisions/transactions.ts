@@ -3,6 +3,7 @@
  * search is needed: the checker replays the transactions against a reference model and compares every response and
  * every change.
  */
+
 import { listOperations } from "../../../../kvserver/state/log/operationRules.js";
 import { equalBytes, noBytes } from "../../../../lib/bytes.js";
 import { Outcome, type Result } from "../../../../proto/keyValue.js";

@@ -1,6 +1,6 @@
 import { describe, expect, test } from "vitest";
-import { latin1Bytes } from "../../bytes.js";
 import { Outcome, prefixRange, type WatchReply } from "../../../../proto/keyValue.js";
+import { latin1Bytes } from "../../bytes.js";
 import { HistoryError } from "../index.js";
 import { entry, createLog } from "./handMade.js";
 import { checkWatcher, checkWatchReplies, type SeenEntry, type SeenEvent } from "./watchers.js";

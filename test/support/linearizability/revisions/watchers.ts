@@ -1,9 +1,10 @@
 /** Checks that watchers received exactly the changes in the log, in order. */
+
 import { equalBytes, toLatin1, noBytes } from "../../../../lib/bytes.js";
 import { Outcome, type KvEntry, type Range, type WatchReply } from "../../../../proto/keyValue.js";
+import { isInRange } from "../../modelStore.js";
 import { showBytes } from "../explain.js";
 import { HistoryError } from "../operation.js";
-import { isInRange } from "../../modelStore.js";
 import { type ChangeLog, type Item, type LoggedChange } from "./changeLog.js";
 import { describe } from "./storeCall.js";
 

@@ -2,6 +2,7 @@
  * Runs in a container, and appends to a key until stdin closes. Prints each value once it is acknowledged, and fails if
  * any append fails. This is the container tests' only use of the Clerk.
  */
+
 import { setTimeout as sleep } from "node:timers/promises";
 import { Clerk } from "../../../../clerk/index.js";
 import { callPauseMs, waitTimeoutMs } from "../../../support/eventually.js";

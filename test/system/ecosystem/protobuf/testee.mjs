@@ -1,6 +1,7 @@
 // Usage: node testee.mjs GENERATED_DIR SCHEMA_FILE
 // Serves the conformance runner on stdin and stdout. As in a server, every message passes through the generated codec,
 // and JSON is converted from and to the wire format.
+
 import { readFileSync } from "node:fs";
 import { runToEnd } from "../../../../dist/lib/scheduler.js";
 import { scanJson } from "../../../../dist/rpc/http/jsonSplitter.js";

@@ -1,13 +1,14 @@
 /** Full and partial network partitions between real nodes. Run by `network.slow.test.ts`. */
+
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
 import { type Clerk, ClerkError } from "../../../../clerk/index.js";
 import { command as doctor } from "../../../../cli/doctor.js";
-import { runInTerminal } from "../../../support/terminal.js";
 import { eventually } from "../../../support/eventually.js";
 import { Prng } from "../../../support/prng.js";
+import { ProcessCluster } from "../../../support/processCluster.js";
+import { runInTerminal } from "../../../support/terminal.js";
 import { Workload } from "../workload.js";
 import { NamespaceNetwork } from "./namespaceNetwork.js";
-import { ProcessCluster } from "../../../support/processCluster.js";
 
 /** Overridden by `npm run soak -- network`. */
 const faults = Number(process.env["NETWORK_FAULTS"] ?? 5);

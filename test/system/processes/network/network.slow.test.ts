@@ -1,8 +1,8 @@
 import { spawn, spawnSync } from "node:child_process";
 import path from "node:path";
 import { expect, it } from "vitest";
-import { reportMissing } from "../../../support/tools.js";
 import { root } from "../../../support/processCluster.js";
+import { reportMissing } from "../../../support/tools.js";
 
 /** Runs `network.netns.ts`, which needs root and the commands `unshare`, `ip` and `nsenter`. */
 

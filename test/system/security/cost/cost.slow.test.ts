@@ -4,22 +4,23 @@ import { setTimeout as sleep } from "node:timers/promises";
 import protobuf from "protobufjs";
 import descriptor from "protobufjs/ext/descriptor.js";
 import { expect, test, vi } from "vitest";
+import * as adminServer from "../../../../cluster/admin/http/adminServer.js";
 import {
   PendingRequests,
   type PendingRequest,
 } from "../../../../cluster/replica/pendingRequests.js";
-import { ResultMemory } from "../../../../kvserver/requests/resultMemory.js";
 import { History } from "../../../../kvserver/mvcc/history.js";
+import { ResultMemory } from "../../../../kvserver/requests/resultMemory.js";
 import { MiB } from "../../../../lib/bytes.js";
 import { AccessMethods, KeyValueMethods, KvMaintenanceMethods } from "../../../../proto/index.js";
 import { Outcome } from "../../../../proto/keyValue.js";
 import { replicated } from "../../../../proto/limits.js";
-import { streamsReplies, type Codec, type MethodDescriptor } from "../../../../rpc/service.js";
-import { RpcError, RpcStatus } from "../../../../rpc/status.js";
-import { callUnary } from "../../../../rpc/stub.js";
 import { callServerStream } from "../../../../rpc/messageStream.js";
 import type { MprpcChannel } from "../../../../rpc/mprpcChannel.js";
 import { RpcProvider } from "../../../../rpc/rpcProvider.js";
+import { streamsReplies, type Codec, type MethodDescriptor } from "../../../../rpc/service.js";
+import { RpcError, RpcStatus } from "../../../../rpc/status.js";
+import { callUnary } from "../../../../rpc/stub.js";
 import { Caller } from "../../../kvserver/api/etcd/caller.js";
 import { eventually, waitTimeoutMs } from "../../../support/eventually.js";
 import { closeAfterTest, startNodes } from "../../../support/fixtures.js";
@@ -33,7 +34,6 @@ import {
   RequestGenerator,
   revokeLeases,
 } from "./requests.js";
-import * as adminServer from "../../../../cluster/admin/http/adminServer.js";
 
 /** The cost fuzzer: see docs/evidence/README.md. */
 

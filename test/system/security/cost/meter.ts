@@ -1,13 +1,13 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { getHeapStatistics } from "node:v8";
 import { onTestFinished } from "vitest";
-import { bytesPerKey } from "../../../../lib/scheduler.js";
-import { LeaseTable } from "../../../../kvserver/state/leases.js";
 import { ByteHash } from "../../../../kvserver/mvcc/byteHash.js";
 import { SkipListKeys } from "../../../../kvserver/mvcc/skipListKeys.js";
 import { Versions } from "../../../../kvserver/mvcc/versions.js";
+import { LeaseTable } from "../../../../kvserver/state/leases.js";
 import * as bytes from "../../../../lib/bytes.js";
 import { realEnvironment } from "../../../../lib/environment.js";
+import { bytesPerKey } from "../../../../lib/scheduler.js";
 import { bufferBytesInUse } from "../../../support/memory.js";
 
 /** Replaces a function's result with that of `observe` until the end of the test. Unlike a spy, it records nothing. */

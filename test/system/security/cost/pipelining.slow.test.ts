@@ -1,4 +1,5 @@
 /** Validation and permission checks are not divided into steps, so a tick must end after a few large requests. */
+
 import { expect, test, vi } from "vitest";
 import { LinearizableReads } from "../../../../cluster/replica/linearizableReads.js";
 import { KeyValueMethods } from "../../../../proto/index.js";

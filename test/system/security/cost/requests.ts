@@ -1,4 +1,5 @@
 /** The data that the fuzzer stores, and requests that are generated from their schemas to be expensive on that data. */
+
 import protobuf from "protobufjs";
 import { operationFields, operationRules } from "../../../../kvserver/state/log/operationRules.js";
 import { KiB } from "../../../../lib/bytes.js";
