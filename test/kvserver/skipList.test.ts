@@ -108,6 +108,8 @@ function pairsOf(list: SkipList, from?: Uint8Array): [string, string][] {
   return [...list.entries(from)].map(({ key, value }) => [hex(key), hex(value)]);
 }
 
+const keyOf = (i: number): Uint8Array => bytes(`user:${(i * 7919) % 50_021}`);
+
 describe("SkipList", () => {
   test("behaves as a sorted map", () => {
     fc.assert(
@@ -219,7 +221,6 @@ describe("SkipList", () => {
 
   test("finds each of 50,000 keys", () => {
     const list = new SkipList();
-    const keyOf = (i: number): Uint8Array => bytes(`user:${(i * 7919) % 50_021}`);
     for (let i = 0; i < 50_021; i++) list.put(keyOf(i), bytes(String(i)));
     expect(list.size).toBe(50_021);
     const lost = [];
