@@ -55,7 +55,7 @@ export function loadSchema(paths: readonly string[], importPaths: readonly strin
   };
 }
 
-function listNested({ nestedArray }: protobuf.NamespaceBase): protobuf.ReflectionObject[] {
+export function listNested({ nestedArray }: protobuf.NamespaceBase): protobuf.ReflectionObject[] {
   return nestedArray.flatMap((nested) =>
     nested instanceof protobuf.Namespace ? [nested, ...listNested(nested)] : [nested],
   );
