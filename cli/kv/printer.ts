@@ -42,7 +42,8 @@ export class Printer {
   async entries(entries: AsyncIterable<FoundEntry> | Iterable<FoundEntry>): Promise<void> {
     let rows: string[][] = [["revision", "ttl", "key", "value"]];
     for await (const entry of entries) {
-      rows.push(this.#toRow(entry));
+      const ttl = entry.ttlMs === undefined ? "" : `${Math.ceil(entry.ttlMs / 1_000)} s`;
+      rows.push(this.#toRow(entry, ttl));
       if (rows.length < rowsPerBatch) continue;
       await this.#table(rows);
       rows = [];
@@ -55,10 +56,10 @@ export class Printer {
     const heading = ["revision", "event ", "key", "value"];
     const rows = this.#widths.length === 0 ? [heading] : [];
     const { type, revision } = event;
-    if (type === "put") rows.push(this.#putRow(event));
+    if (type === "put") rows.push(this.#toRow(event, type));
     else if (type === "delete")
       rows.push([String(revision), type, displayBytes(event.keyBytes, this.#notation)]);
-    else rows.push([String(revision), type], ...event.entries.map((entry) => this.#putRow(entry)));
+    else rows.push([String(revision), type], ...event.entries.map((it) => this.#toRow(it, "put")));
     await this.#table(rows);
   }
 
@@ -85,19 +86,10 @@ export class Printer {
     return this.entryToJson(entry);
   }
 
-  #toRow({ keyBytes, value, revision, ttlMs }: FoundEntry): string[] {
-    const ttl = ttlMs === undefined ? "" : `${Math.ceil(ttlMs / 1_000)} s`;
-    const row = [String(revision), ttl, displayBytes(keyBytes, this.#notation)];
+  /** @param label the second column: the TTL of an entry, or the type of an event. */
+  #toRow({ revision, keyBytes, value }: FoundEntry, label: string): string[] {
+    const row = [String(revision), label, displayBytes(keyBytes, this.#notation)];
     return value === undefined ? row : [...row, displayBytes(value, this.#notation)];
-  }
-
-  #putRow({ revision, keyBytes, value }: KeyValue<Buffer>): string[] {
-    return [
-      revision,
-      "put",
-      displayBytes(keyBytes, this.#notation),
-      displayBytes(value, this.#notation),
-    ].map(String);
   }
 
   async #table(rows: readonly (readonly string[])[]): Promise<void> {
