@@ -55,7 +55,7 @@ export class MprpcConfig {
   readonly options: ReadonlyMap<string, ConfigValue>;
   /** Non-fatal problems, each prefixed with the file name and line number. */
   readonly warnings: readonly string[];
-  readonly #values: ReadonlyMap<string, ConfigValue>;
+  readonly #values: Entries;
 
   private constructor(fileName: string, values: Map<string, ConfigValue>, warnings: string[]) {
     this.fileName = fileName;
@@ -154,48 +154,40 @@ function parseLine(
   return { key, value };
 }
 
-/** The entries found for one node. */
-interface NodeKeys {
-  ip?: ConfigValue;
-  port?: ConfigValue;
-}
+type Entries = ReadonlyMap<string, ConfigValue>;
 
-function readNodes(fileName: string, values: ReadonlyMap<string, ConfigValue>): NodeAddress[] {
-  const found = collectNodeKeys(fileName, values);
+function readNodes(fileName: string, values: Entries): NodeAddress[] {
+  const found = collectNodeIds(fileName, values);
   if (found.size === 0) {
     throw new ConfigError(fileName, 0, "no nodes defined: add node0ip=... and node0port=...");
   }
-  const nodes = [...found.keys()]
+  const nodes = [...found]
     .sort((a, b) => a - b)
-    .map((id, position) => readNode(fileName, id, position, found.get(id) ?? {}));
+    .map((id, position) => readNode(fileName, id, position, values));
   rejectDuplicateAddresses(fileName, nodes);
   return nodes;
 }
 
-function collectNodeKeys(
-  fileName: string,
-  values: ReadonlyMap<string, ConfigValue>,
-): Map<number, NodeKeys> {
-  const found = new Map<number, NodeKeys>();
+function collectNodeIds(fileName: string, values: Entries): Set<number> {
+  const found = new Set<number>();
   for (const [key, value] of values) {
     if (/^node[0-9]+id$/.test(key)) {
       const problem = `${key} is not a setting: delete this line. The cluster records certificate IDs in its member list`;
       throw new ConfigError(fileName, value.line, problem);
     }
-    const [, digits = "", field] = nodeKey.exec(key) ?? [];
-    if (field !== "ip" && field !== "port") continue;
+    const [, digits] = nodeKey.exec(key) ?? [];
+    if (digits === undefined) continue;
     const id = Number(digits);
     if (String(id) !== digits) {
       throw new ConfigError(fileName, value.line, `invalid node ID in ${key}: expected ${id}`);
     }
-    const keys = found.get(id) ?? {};
-    keys[field] = value;
-    found.set(id, keys);
+    found.add(id);
   }
   return found;
 }
 
-function readNode(fileName: string, id: number, position: number, keys: NodeKeys): NodeAddress {
+function readNode(fileName: string, id: number, position: number, values: Entries): NodeAddress {
+  const keys = { ip: values.get(`node${id}ip`), port: values.get(`node${id}port`) };
   const line = (keys.ip ?? keys.port)?.line ?? 0;
   if (id !== position) {
     const problem = `gap before node${id}: node${position}ip and node${position}port are missing`;
