@@ -9,7 +9,7 @@ import { decodeBoostOp } from "../kvserver/state/cpp/boostOp.js";
 import type { KvStateMachine } from "../kvserver/state/kvStateMachine.js";
 import { equalBytes, toLatin1 } from "../lib/bytes.js";
 import { getErrorMessage } from "../lib/errors.js";
-import { escapeBytes } from "../lib/escape.js";
+import { quoteKey } from "../lib/escape.js";
 import { nodeFs } from "../lib/files/nodeFs.js";
 import {
   printError,
@@ -207,8 +207,7 @@ function report(terminal: Terminal, key: Uint8Array, text: string): void {
 }
 
 function quote(value: Uint8Array | undefined): string {
-  if (value === undefined) return "no value";
-  return `"${escapeBytes(value.subarray(0, 200))}${value.length > 200 ? "..." : ""}"`;
+  return value === undefined ? "no value" : quoteKey(value);
 }
 
 function isSame(one: Uint8Array | undefined, other: Uint8Array | undefined): boolean {
