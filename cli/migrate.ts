@@ -86,6 +86,8 @@ async function copy(
   const source = new Clerk(values.from, { allowPlaintext: true, ...parseTimeout(values) });
   const fromSource = (key: Uint8Array) =>
     explain("read", key, "the C++ cluster", source.withCodec(bytes).get(key));
+  const fromTarget = (key: Uint8Array) =>
+    explain("read", key, "the new cluster", target.withCodec(bytes).get(key));
   const copied: Uint8Array[] = [];
   let verified = 0;
   try {
@@ -100,12 +102,7 @@ async function copy(
     }
     // A second pass also detects writers that are still running, and a change of the C++ leader.
     for (const key of copied) {
-      const stored = await explain(
-        "read",
-        key,
-        "the new cluster",
-        target.withCodec(bytes).get(key),
-      );
+      const stored = await fromTarget(key);
       if (isSame(await fromSource(key), stored)) verified++;
       else report(terminal, key, "changed during the copy; stop all writers and copy again");
     }
