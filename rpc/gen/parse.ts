@@ -285,7 +285,7 @@ class Parser {
     const isGroup = type === "group";
     if (isGroup && (this.#syntax !== "proto2" || !/^[A-Z]/.test(name)))
       throw errorAt(start, "a group requires proto2 and a capitalized name");
-    if (mapTypes !== null) type = `${toJsonName(`_${name}`)}Entry`;
+    if (mapTypes !== null) type = `${protobuf.util.jsonName(`_${name}`)}Entry`;
     const field = { ...createField(isGroup ? name.toLowerCase() : name, number, type), ...context };
     field.label = labels[mapTypes === null ? (label ?? "optional") : "repeated"];
     if (label === "optional" && this.#syntax === "proto3") field.proto3Optional = true;
@@ -425,12 +425,8 @@ function addMessage(scope: Scope, name: string): MessageDescriptor {
 
 /** A named type counts as a message until it is resolved. */
 function createField(name: string, number: number, type: string): FieldDescriptor {
-  const field = { name, number, label: labels.optional, jsonName: toJsonName(name) };
+  const field = { name, number, label: labels.optional, jsonName: protobuf.util.jsonName(name) };
   return Object.hasOwn(protobuf.types.basic, type)
     ? { ...field, type: fieldTypes[type as keyof typeof fieldTypes] }
     : { ...field, type: fieldTypes.message, typeName: type };
-}
-
-function toJsonName(name: string): string {
-  return name.replaceAll(/_+(.?)/g, (_match, next: string) => next.toUpperCase());
 }
