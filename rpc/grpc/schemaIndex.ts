@@ -1,7 +1,7 @@
 import descriptor from "protobufjs/ext/descriptor.js";
 import {
-  forEachMessage,
   joinNames,
+  walkMessages,
   type Described,
   type FileDescriptor,
   type MessageDescriptor,
@@ -73,11 +73,11 @@ export class SchemaIndex {
     addScope(file.package, file);
     addSymbols(file.package, [...file.messageType, ...file.service]);
     for (const { name, method } of file.service) addSymbols(joinNames(file.package, name), method);
-    forEachMessage(file, (message, fullName) => {
+    for (const [message, fullName] of walkMessages(file.messageType, file.package)) {
       this.#getExtensions(fullName);
       addScope(fullName, message);
       addSymbols(fullName, [...message.nestedType, ...message.field, ...message.oneofDecl]);
-    });
+    }
     return true;
   }
 

@@ -93,19 +93,16 @@ export const fieldTypes = {
   sint64: 18,
 } as const;
 
-/** Calls `visit` with the full name of every message in a file, nested ones included. */
-export function forEachMessage(
-  file: FileDescriptor,
-  visit: (message: MessageDescriptor, fullName: string) => void,
-): void {
-  const walk = (messages: readonly MessageDescriptor[], scope: string | undefined): void => {
-    for (const message of messages) {
-      const fullName = joinNames(scope, message.name);
-      visit(message, fullName);
-      walk(message.nestedType, fullName);
-    }
-  };
-  walk(file.messageType, file.package);
+/** Yields every message in a scope with its full name, nested ones included. */
+export function* walkMessages(
+  messages: readonly MessageDescriptor[],
+  scope: string | undefined,
+): Generator<[message: MessageDescriptor, fullName: string]> {
+  for (const message of messages) {
+    const fullName = joinNames(scope, message.name);
+    yield [message, fullName];
+    yield* walkMessages(message.nestedType, fullName);
+  }
 }
 
 export function joinNames(scope: string | undefined, name = ""): string {
