@@ -94,9 +94,14 @@ export class Backend {
   async catchUp(parent?: MprpcController): Promise<void> {
     const controller = new MprpcController();
     parent?.notifyOnCancel(() => controller.startCancel());
+    await this.readNoKeys(controller, false);
+  }
+
+  /** Reads no keys, as the node itself: replaces the origin of `controller`. Rejects with an etcd error. */
+  async readNoKeys(controller: MprpcController, stale: boolean): Promise<void> {
     controller.origin = { protocolVersion: 2, peer: "this node", principal: { privileged: true } };
     await callStore<StoreReply>(controller, (done) =>
-      this.store.range(toReadRequest(none), controller, { format: keyValueFormat }, done),
+      this.store.range(toReadRequest(none, 0, stale), controller, { format: keyValueFormat }, done),
     );
   }
 

@@ -2,16 +2,12 @@
 
 import { authenticateBasic, requireFullStatus } from "../../../cluster/admin/http/httpAuth.js";
 import { getErrorMessage } from "../../../lib/errors.js";
-import { none } from "../../../proto/keyValueParts.js";
 import { findMember } from "../../../raft/core/index.js";
 import type { HttpPage } from "../../../rpc/grpc/index.js";
 import { HttpError } from "../../../rpc/http/httpError.js";
 import type { MprpcController } from "../../../rpc/mprpcController.js";
 import { etcdClusterVersion, etcdVersion, type Backend } from "./backend.js";
-import { toReadRequest } from "./convert.js";
-import { callStore } from "./etcdErrors.js";
 import { etcdserverpb as pb } from "./gen/messages.js";
-import { keyValueFormat } from "./responses.js";
 
 /** Returns what is wrong, or null. */
 type Check = (controller: MprpcController) => Promise<string | null> | string | null;
@@ -99,12 +95,8 @@ function listAlarmNames(backend: Backend): string[] {
 async function checkRead(backend: Backend, isSerializable: boolean, controller: MprpcController) {
   const { loading } = backend.kvServer;
   if (loading !== "") return `the node is ${loading}`;
-  controller.origin = { protocolVersion: 2, peer: "this node", principal: { privileged: true } };
-  const read = toReadRequest(none, 0, isSerializable);
   try {
-    await callStore(controller, (done) =>
-      backend.store.range(read, controller, { format: keyValueFormat }, done),
-    );
+    await backend.readNoKeys(controller, isSerializable);
     return null;
   } catch (error) {
     return getErrorMessage(error);
