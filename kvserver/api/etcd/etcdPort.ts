@@ -49,10 +49,9 @@ export async function openEtcdPort(
   const { server: kvServer, security, log } = config;
   const { node: options, rpc } = config.settings;
   const { raft } = kvServer;
-  const { host, port } = await resolveEtcdAddress(options, config.nodePort, security);
+  const { host, port, tls } = await resolveEtcdAddress(options, config.nodePort, security);
   const tokens = new Tokens(config.getSecret, options.etcdTokenLifetimeMs);
   const backend = new Backend(raft, kvServer);
-  const tls = loadEtcdTls(options) ?? security.certificateTls;
   const scheme = tls === undefined ? "http" : "https";
   // Assumes that all nodes use the same `etcdPort` setting.
   const getClientUrl = (peerAddress: string): string => {
