@@ -2,11 +2,7 @@ import { type NodeStatusReply, type ServerStatus } from "../../../proto/nodeStat
 import { isBehind, isStuck } from "../../status/applyLag.js";
 import type { Finding } from "../apiTypes.js";
 
-export function stateMachineFindings(report: NodeStatusReply): Finding[] {
-  return [...lagFindings(report), ...snapshotFindings(report)];
-}
-
-function snapshotFindings({ id, status: { snapshotProblem } }: NodeStatusReply): Finding[] {
+export function snapshotFindings({ id, status: { snapshotProblem } }: NodeStatusReply): Finding[] {
   if (!snapshotProblem) return [];
   return [
     {
@@ -24,7 +20,7 @@ function snapshotFindings({ id, status: { snapshotProblem } }: NodeStatusReply):
  * Reports a state that is still loading, and a custom state machine that does not keep up with the log. Neither shows
  * up as replication lag, because Raft does not wait for the state machine.
  */
-function lagFindings({ id, status }: NodeStatusReply): Finding[] {
+export function lagFindings({ id, status }: NodeStatusReply): Finding[] {
   if (!isBehind(status)) return status.loading ? [describeLoading(id, status)] : [];
   const { commitIndex, lastApplied, load } = status;
   const count = commitIndex - lastApplied;
