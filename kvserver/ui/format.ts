@@ -44,7 +44,5 @@ export function span(ms: number): string {
 }
 
 export function clockTime(atMs: number): string {
-  const at = new Date(atMs);
-  const parts = [at.getHours(), at.getMinutes(), at.getSeconds()];
-  return parts.map((part) => `${part}`.padStart(2, "0")).join(":");
+  return new Date(atMs).toTimeString().slice(0, "HH:MM:SS".length);
 }
