@@ -7,10 +7,7 @@ export function encodeKey(typed: string): string {
   const bytes = parts.flatMap((part, at) =>
     at % 2 === 0 ? [...new TextEncoder().encode(part)] : [Number.parseInt(part, 16)],
   );
-  return encode(String.fromCharCode(...bytes));
-}
-
-/** @param latin1 a binary string with one character per byte. */
-function encode(latin1: string): string {
+  // `btoa` takes a binary string with one character per byte.
+  const latin1 = String.fromCharCode(...bytes);
   return btoa(latin1).replaceAll("+", "-").replaceAll("/", "_").replaceAll("=", "");
 }
