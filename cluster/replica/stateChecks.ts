@@ -107,10 +107,8 @@ export class StateChecks {
 
   #record(index: number, from: Uint8Array, { hash, next }: PartHash): void {
     this.#hashes.set(index, hash);
-    for (const oldest of this.#hashes.keys()) {
-      if (this.#hashes.size <= hashesKept) break;
-      this.#hashes.delete(oldest);
-    }
+    const [oldest] = this.#hashes.keys();
+    if (this.#hashes.size > hashesKept) this.#hashes.delete(oldest!);
     this.#last = { index, from: new Uint8Array(from), next };
     if (from.length === 0) this.#begunAt = this.#config.state.machine.changeCount;
   }
