@@ -257,5 +257,5 @@ test.each([
   for (const { peers } of [alone, member])
     await connect(createPeer(id, keys[id]!, theirs).handshake, peers.handshake, 0);
   expect([alone.seen.failures, member.seen.failures]).toEqual([["SplitBrainError"], []]);
-  expect(member.peers.splitBrain).toContain("a node that dials this address");
+  expect(member.peers.splitBrainMonitor.evidence).toContain("a node that dials this address");
 });
