@@ -37,11 +37,8 @@ export class CppCluster {
     overrides: Partial<CppPeerOptions>,
   ): Promise<CppCluster> {
     const options = { ...cppPeerDefaults, ...overrides };
-    return new CppCluster(
-      nodes,
-      await CppNodeAddresses.of(nodes, overrides.cppSourceAddresses),
-      options,
-    );
+    const addresses = await CppNodeAddresses.of(nodes, overrides.cppSourceAddresses);
+    return new CppCluster(nodes, addresses, options);
   }
 
   /** Creates this node's Raft service. */
@@ -58,20 +55,14 @@ export class CppCluster {
     canCppNodeApply: (command: Uint8Array) => boolean,
     log: Logger,
   ): RaftPeer {
-    const kind = new PeerKind(
-      handshake.credentialsFor(id, { maybeCppNode: true }),
-      this.#startMs(id),
-    );
+    const { cppStartMs, cppStartMsPerNode } = this.#options;
+    // The peer's startup grace period, counted from when its port opens. See `cppStartMs`.
+    const startMs = cppStartMs + (this.#nodes.length - id) * cppStartMsPerNode;
+    const kind = new PeerKind(handshake.credentialsFor(id, { maybeCppNode: true }), startMs);
     const { host, port } = this.#nodes[id]!;
     const calls = new CppRpcUtil({ ...options, host, port, credentials: kind });
     const peer = new MaybeCppPeer(calls, kind, { id, policy: this.policy, canCppNodeApply, log });
     this.#peers.set(id, peer);
     return peer;
-  }
-
-  /** Returns the startup grace period for node `id`, counted from when its port opens. See `cppStartMs`. */
-  #startMs(id: number): number {
-    const { cppStartMs, cppStartMsPerNode } = this.#options;
-    return cppStartMs + (this.#nodes.length - id) * cppStartMsPerNode;
   }
 }
