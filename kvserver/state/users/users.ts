@@ -9,7 +9,7 @@ import {
   type Secret,
   type UserEntry,
 } from "./accessDocument.js";
-import { KeyRanges, withReserved } from "./keyRanges.js";
+import { KeyRanges, noKeys, withReserved } from "./keyRanges.js";
 
 /** A client's effective permissions. */
 export interface User extends Caller {
@@ -23,7 +23,6 @@ export interface User extends Caller {
   readonly secrets: readonly Secret[];
 }
 
-const noKeys = new KeyRanges([]);
 const allKeys = new KeyRanges([prefixRange(noBytes)]);
 
 const nobody: User = {
