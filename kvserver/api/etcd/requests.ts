@@ -1,5 +1,6 @@
 /** Validates `KV` requests as etcd does, with the same errors in the same order, and translates them. */
 
+import { findFirst } from "../../../lib/binarySearch.js";
 import { noBytes, toLatin1 } from "../../../lib/bytes.js";
 import {
   OperationKind,
@@ -188,11 +189,5 @@ function checkOverlaps(
 }
 
 function countBefore(sortedKeys: readonly string[], key: string): number {
-  let [low, high] = [0, sortedKeys.length];
-  while (low < high) {
-    const middle = (low + high) >> 1;
-    if (sortedKeys[middle]! < key) low = middle + 1;
-    else high = middle;
-  }
-  return low;
+  return findFirst(0, sortedKeys.length, (at) => sortedKeys[at]! >= key);
 }

@@ -1,3 +1,4 @@
+import { findFirst } from "../../../lib/binarySearch.js";
 import { equalBytes } from "../../../lib/bytes.js";
 import {
   endOfKeys,
@@ -56,13 +57,8 @@ export class KeyRanges {
 
   /** Finds the last range that starts at or before `key`, by binary search. */
   #lastFrom(key: Uint8Array): Range | undefined {
-    let [low, high] = [0, this.#ranges.length];
-    while (low < high) {
-      const middle = (low + high) >>> 1;
-      if (Buffer.compare(this.#ranges[middle]!.key, key) <= 0) low = middle + 1;
-      else high = middle;
-    }
-    return this.#ranges[low - 1];
+    const startsAfter = (at: number): boolean => Buffer.compare(this.#ranges[at]!.key, key) > 0;
+    return this.#ranges[findFirst(0, this.#ranges.length, startsAfter) - 1];
   }
 }
 
