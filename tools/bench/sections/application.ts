@@ -78,7 +78,7 @@ async function startTarget(connections: Connection[], servers: number[]): Promis
   return { name: connections[0]!.client, applications, pids };
 }
 
-export async function startEmbedded(route: RouteToPeer = async (port) => port): Promise<Target> {
+async function startEmbedded(route: RouteToPeer = async (port) => port): Promise<Target> {
   const dir = await mkdtemp(path.join(tmpdir(), "embedded-"));
   const ports = await freePorts(clusterSize);
   const peers = (await Promise.all(ports.map(route))).map((port) => `${host}:${port}`);
@@ -163,11 +163,7 @@ async function run(
 }
 
 /** Alternates between the numbers of contenders, so that warm-up and drift affect both alike. */
-export async function measureHandoffs(
-  target: Target,
-  rounds: number,
-  scale: number,
-): Promise<Row[]> {
+async function measureHandoffs(target: Target, rounds: number, scale: number): Promise<Row[]> {
   await run(target, handoffWorkloads[0]!, warmUpMs * scale);
   const { samples } = await measureRounds(
     "Handoffs",
