@@ -1,5 +1,4 @@
 // Replicated counters: POST /NAME increments a counter, and GET /NAME reads it. Only for trusted callers: names are unlimited.
-
 import { createServer, type IncomingMessage } from "node:http";
 import { json } from "node:stream/consumers";
 import { startReplica, type StateMachine } from "mprpc-raft";
