@@ -126,7 +126,7 @@ it("let the doctor inspect nodes that hide their details from unauthenticated cl
   await waitForDiagnosis(async () => {
     const { code, out } = await run(doctor, `-f ${cluster.nodesFile}`, "", { env });
     expect(out).toMatch(
-      /^Cluster ID: [0-9a-f]{32}\nHistory: .*\nHealthy\. Tolerates 1 node failure\.\n\nnotice: Users and roles are no security boundary.*\n.*\n.*\n$/,
+      /^Cluster ID: [0-9a-f]{32}\nHistory: .*\nHealthy\. Tolerates 1 node failure\.\n\nnotice: Users and roles are no security boundary.*\n.*\n.*\n  See: npx mprpc-raft docs troubleshooting users-without-tls\n$/,
     );
     expect(code).toBe(0);
   });
