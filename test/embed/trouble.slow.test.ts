@@ -33,7 +33,7 @@ test("lasting problems become process warnings of the owner, and a healthy store
   await expect.poll(getCodes, patiently).toEqual(["backup-failed", "data-full", "node-down"]);
   await expect
     .poll(() => lines.join(), patiently)
-    .toMatch(/Node 2 is not responding.*already taken its place/);
+    .toMatch(/Node 2 is not responding.*peers can.t reach it.*troubleshooting node-down/);
   expect(attached.err + healthy.err).toBe("");
 });
 
