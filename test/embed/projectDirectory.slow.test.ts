@@ -9,6 +9,7 @@ import {
 import path from "node:path";
 import { expect, test } from "vitest";
 import { command as server } from "../../cli/server/serverCommand.js";
+import { startNodes } from "../support/fixtures.js";
 import { mprpcScript } from "../support/processCluster.js";
 import { execute, Subprocess } from "../support/subprocess.js";
 import { tempDir } from "../support/tempDir.js";
@@ -94,4 +95,11 @@ test.each(["node0", "copy"])("a node's own directory %s is not a dataDir", async
 
   renameSync(dataDir, path.join(parent, "node0"));
   expect(await (await start({ dataDir: parent })).clerk.get("a")).toBe("1");
+});
+
+test("a KvNode in the application's thread rejects its own directory too", async () => {
+  const cluster = await startNodes(1);
+  await cluster.stop(0);
+  const started = cluster.startIn(path.join(cluster.dataDir, "node0"), 0);
+  await expect(started).rejects.toThrow("use its parent");
 });
