@@ -97,6 +97,8 @@ it("takes a snapshot only when there is enough free space", async () => {
 
   const large = Buffer.alloc(500_000, "v");
   for (let i = 0; i < 15; i++) await put(`large ${i}`, large);
+  // The free space is checked only after a write, and not while an earlier snapshot is still being written.
+  await eventually("the warning", () => put("key", value).then(() => warned.length > 0));
   expect(warned).toEqual(["not enough disk space for a snapshot"]);
   const before = (await server.status()).snapshotIndex;
   for (let i = 0; i < 5; i++) await put("key", value);
