@@ -69,15 +69,15 @@ export class ConnectionMonitor {
       this.#isConnected = true;
       this.error = null;
       this.#reported.clear();
-      this.#emit("connect", { address: formatAddress(channel.host, channel.port) });
+      this.#emit("connect", { address: formatAddress(channel) });
     } else if (controller.status === RpcStatus.DEADLINE_EXCEEDED && this.#reported.size === 0) {
       // A timeout is the least informative error, so it never replaces an earlier error.
       this.#onFailure(controller.error(), channel);
     }
   }
 
-  #onFailure(error: RpcError, { host, port }: ClerkNode): void {
-    const event = { address: formatAddress(host, port), error };
+  #onFailure(error: RpcError, node: ClerkNode): void {
+    const event = { address: formatAddress(node), error };
     this.error = error;
     if (this.#isConnected) {
       this.#isConnected = false;

@@ -56,7 +56,7 @@ export class Endpoint {
   #silentAt = -1;
 
   constructor(address: ClerkNode, config: EndpointConfig) {
-    this.address = formatAddress(address.host, address.port);
+    this.address = formatAddress(address);
     this.#config = config;
     this.stub = config.connect(address, this);
     this.#v1 = new V1Stub(this.stub);

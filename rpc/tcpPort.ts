@@ -68,7 +68,7 @@ export class TcpPort {
     try {
       await once(server.listen({ host, port, backlog: maxBacklogConnections }), "listening");
     } catch (error) {
-      throw unavailable("listening on", formatAddress(host, port), error);
+      throw unavailable("listening on", formatAddress({ host, port }), error);
     }
     return server.on("error", this.#onError);
   }

@@ -64,7 +64,7 @@ export function parseOwnAddress(
     );
   return {
     listen: own,
-    advertise: advertised.map(({ host, port }) => formatAddress(host, port)),
+    advertise: advertised.map(formatAddress),
   };
 }
 

@@ -179,7 +179,7 @@ function getAdminUrl(
   if (adminPort === 0 || replica.commandCodec === "boost") return undefined;
   const scheme = hasTls && !isLoopbackHost(adminHost) ? "https" : "http";
   const host = wildcardHosts.includes(adminHost) ? "127.0.0.1" : adminHost;
-  return `${scheme}://${formatAddress(host, getAdminPort(adminPort, port))}/`;
+  return `${scheme}://${formatAddress({ host, port: getAdminPort(adminPort, port) })}/`;
 }
 
 /** Catches the case where `KV_CERTS` points to a client certificate instead of the parent directory of all nodes. */

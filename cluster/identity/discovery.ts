@@ -101,7 +101,7 @@ export class Discovery {
 
   #probeAll(waitedMs: number): void {
     const { seeds, directory } = this.#config;
-    for (const seed of seeds) void this.#probe(formatAddress(seed.host, seed.port), [seed]);
+    for (const seed of seeds) void this.#probe(formatAddress(seed), [seed]);
     for (const id of this.#others) void this.#probe(id, directory.getAddresses(id));
     this.#probeAllAfter(Math.min(2 * waitedMs, maxProbeMs));
     this.#decide();

@@ -38,8 +38,8 @@ export function assignId(site: NodeSite, id: number, hasCluster = false): NodeBo
     : { ...site, id, members: firstMembers([]) };
 }
 
-function getAdvertisedAddresses({ host, port }: NodeAddress): string[] {
-  return wildcardHosts.includes(host) ? [] : [formatAddress(host, port)];
+function getAdvertisedAddresses(address: NodeAddress): string[] {
+  return wildcardHosts.includes(address.host) ? [] : [formatAddress(address)];
 }
 
 /** Creates the bootstrap information for node `id` of a config file. */

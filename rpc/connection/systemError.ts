@@ -22,7 +22,7 @@ export function describeSystemError(error: unknown, target: string): string {
   if (isError(error) && "hostname" in error)
     return `cannot resolve the host name (${getErrorCode(error)})`;
   const { address = "", port = 0 } = Object(error) as { address?: string; port?: number };
-  const used = formatAddress(address, port);
+  const used = formatAddress({ host: address, port });
   // Node writes IPv6 addresses without brackets.
   return getErrorMessage(error).replace(` ${address}:${port}`, used === target ? "" : ` ${used}`);
 }

@@ -136,7 +136,7 @@ export class Listener<C extends AcceptedConnection> {
       throw error;
     });
     if (this.#closing !== null)
-      throw unavailable("listening on", formatAddress(host, port), "closed");
+      throw unavailable("listening on", formatAddress({ host, port }), "closed");
     return address;
   }
 

@@ -188,7 +188,7 @@ describe("loadFile", () => {
 });
 
 test("canonicalAddress normalizes equivalent addresses", () => {
-  expect(formatAddress("::1", 5)).toBe("[::1]:5");
+  expect(formatAddress({ host: "::1", port: 5 })).toBe("[::1]:5");
   expect(canonicalAddress("2001:DB8:0::1", 5)).toBe("[2001:db8::1]:5");
   expect(canonicalAddress("Example.COM", 5)).toBe("example.com:5");
 });
@@ -199,7 +199,7 @@ test("parseAddress accepts exactly what formatAddress produces", () => {
     ["node-1.example.com", 65_535],
     ["10.0.0.1", 1],
   ] as const)
-    expect(parseAddress(formatAddress(host, port))).toEqual({ host, port });
+    expect(parseAddress(formatAddress({ host, port }))).toEqual({ host, port });
   for (const text of ["", "node", "node:", ":5", "::1:5", "node:0", "node:65536", "a b:5", "[x]:5"])
     expect(parseAddress(text)).toBeNull();
 });

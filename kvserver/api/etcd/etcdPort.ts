@@ -56,7 +56,7 @@ export async function openEtcdPort(
   // Assumes that all nodes use the same `etcdPort` setting.
   const getClientUrl = (peerAddress: string): string => {
     const peer = parseAddress(peerAddress)!;
-    return `${scheme}://${formatAddress(peer.host, getEtcdPort(options, peer.port))}`;
+    return `${scheme}://${formatAddress({ host: peer.host, port: getEtcdPort(options, peer.port) })}`;
   };
   const getPeerUrl = (address: string): string =>
     `${security.certificateTls === undefined ? "http" : "https"}://${address}`;
@@ -90,7 +90,8 @@ export async function openEtcdPort(
   const http = { routes: httpRoutes, pages, allowedOrigins, rejectUnknownFields: true };
   const server = new GrpcServer(provider, { http });
   await server.listen(host, port);
-  log.info({ node: raft.id, url: `${scheme}://${formatAddress(host, port)}` }, "serving etcd API");
+  const url = `${scheme}://${formatAddress({ host, port })}`;
+  log.info({ node: raft.id, url }, "serving etcd API");
   return { provider, server, getMetrics: () => getEtcdMetrics(kvServer, provider.load) };
 }
 

@@ -42,7 +42,7 @@ export interface Setup {
 }
 
 export function toAddress(machine: number): string {
-  return formatAddress(toHostName(machine), port);
+  return formatAddress({ host: toHostName(machine), port });
 }
 
 /** A machine, as its process sees it. */

@@ -206,7 +206,7 @@ export class SimClient {
         const server = (): SimServer | undefined => serverAt(host);
         const channel = new SimChannel(getChannelOptions(this.#context, client, server));
         this.#known.push(() => (channel.isClosed ? undefined : server()));
-        return this.#recorded(formatAddress(host, port), channel);
+        return this.#recorded(formatAddress({ host, port }), channel);
       },
     };
   }

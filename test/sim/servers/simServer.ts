@@ -247,7 +247,7 @@ export class SimServer implements ProcessHost {
   }
 
   get addresses(): readonly string[] {
-    return [formatAddress(this.host, port)];
+    return [formatAddress({ host: this.host, port })];
   }
 
   changeMembers(next: Members): void {
