@@ -2,6 +2,7 @@ import { extname } from "node:path";
 import { GrpcServer, HttpError, HttpBody, type HttpPage } from "../../../rpc/grpc/index.js";
 import { RpcProvider, type RpcProviderOptions } from "../../../rpc/rpcProvider.js";
 import { RpcError, RpcStatus } from "../../../rpc/status.js";
+import type { Address } from "../../../rpc/tcpPort.js";
 import type { ServerTlsOptions } from "../../../rpc/tls/tlsOptions.js";
 import { uiAssets } from "../gen/uiAssets.js";
 import { identifyCaller, type HttpAuthConfig, type HttpCaller, loginAdvice } from "./httpAuth.js";
@@ -36,9 +37,7 @@ const headers = {
 const anonymous = new RpcError(RpcStatus.UNAUTHENTICATED, "authentication required");
 
 /** Where a port for pages listens. */
-export interface PageAddress {
-  readonly host: string;
-  readonly port: number;
+export interface PageAddress extends Address {
   /** Undefined for plain HTTP. */
   readonly tls: ServerTlsOptions | undefined;
 }
