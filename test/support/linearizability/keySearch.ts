@@ -8,7 +8,8 @@
  * - No-ops are linearized eagerly: a get that returned the current value, and an unobserved write
  *   while no remaining get can observe the value.
  * - Among equal writes, the one that returns first is linearized first.
- * - An unknown write is tried last, and configurations reachable without it are not searched again.
+ * - An unknown write is tried last, and only where the next get can observe it. Configurations
+ *   reachable without it are not searched again.
  * - The output of the get that returns next must start with the current value, or with the value of
  *   a put that can still precede the get.
  * - No put is linearized while gets remain that read from the previous put (that put's "lineage", see
@@ -242,9 +243,25 @@ export class KeySearch {
     const limit = this.#callLimit();
     for (let op = from; op >= 0 && this.#history.calls[op]! < limit; op = this.#byCall.next(op)) {
       const isFirst = this.#alike.first(this.#classOf(op)) === op;
-      if (isFirst && this.#isAllowed(op) && this.#isFirstOfAlike(op, limit)) return op;
+      if (!isFirst || !this.#isAllowed(op)) continue;
+      if (this.#isFirstOfAlike(op, limit) && this.#isObservable(op)) return op;
     }
     return -1;
+  }
+
+  /**
+   * Returns whether the value after `write` is a prefix of the output of a get that can precede all other remaining
+   * gets. If not, no get sees the write before the next put, so a linearization remains one without it.
+   */
+  #isObservable(write: number): boolean {
+    const { calls, returns, ranks } = this.#history;
+    const due = this.#byNeed.first(0);
+    const state = this.#stateAfter(write);
+    let get = this.#byCall.first(getList);
+    for (; get >= 0 && calls[get]! < returns[due]!; get = this.#byCall.next(get)) {
+      if (this.#states.isPrefixOf(state, ranks[get]!)) return true;
+    }
+    return false;
   }
 
   #isAllowed(op: number): boolean {
@@ -285,15 +302,17 @@ export class KeySearch {
     if (chosen) this.#apply(op);
   }
 
-  #apply(op: number): void {
-    const { kind } = this.#history.operations[op]!;
-    const rank = this.#history.ranks[op]!;
-    if (kind === "put") {
-      this.#state = this.#states.afterPut(rank);
-      this.#lineage = 1 + rank;
-    } else if (kind === "append") {
-      this.#state = this.#states.afterAppend(this.#state, rank);
-    }
+  #apply(write: number): void {
+    const { operations, ranks } = this.#history;
+    this.#state = this.#stateAfter(write);
+    if (operations[write]!.kind === "put") this.#lineage = 1 + ranks[write]!;
+  }
+
+  #stateAfter(write: number): number {
+    const rank = this.#history.ranks[write]!;
+    return this.#history.operations[write]!.kind === "put"
+      ? this.#states.afterPut(rank)
+      : this.#states.afterAppend(this.#state, rank);
   }
 
   /** Backtracks to the latest choice and returns its operation, or -1 if there is none. */

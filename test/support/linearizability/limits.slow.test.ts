@@ -2,7 +2,7 @@
 
 import { describe, expect, test } from "vitest";
 import { distinctValue, generateHistory, type HistoryShape } from "./generator.js";
-import { get, hardHistory } from "./handMade.js";
+import { append, get, hardHistory, put, unknown } from "./handMade.js";
 import { assertLinearizable, checkHistory, type Operation } from "./index.js";
 
 const mixed: HistoryShape = {
@@ -45,6 +45,25 @@ describe("large histories", () => {
   test("a stale read is detected", () => {
     const verdict = checkHistory(withStaleRead(generateHistory(mixed)));
     expect(verdict).toMatchObject({ verdict: "illegal", unexplained: { kind: "get" } });
+  });
+
+  test("unknown attempts of earlier puts are not tried in every combination", () => {
+    const retriedPuts = Array.from({ length: 40 }, (_, at) => [
+      unknown(put("A", `${at};`, [10 * at, 10 * at + 1])),
+      put("A", `${at};`, [10 * at + 2, 10 * at + 3]),
+      get("A", `${at};`, [10 * at + 4, 10 * at + 5]),
+    ]).flat();
+    // The search first tries "y" without "x", and has to backtrack.
+    const retriedAppends = [
+      append("A", "w", [498, 499]),
+      unknown(append("A", "x", [500, 501])),
+      unknown(append("A", "x", [502, 503])),
+      unknown(append("A", "y", [504, 505])),
+      append("A", "y", [506, 507]),
+      get("A", "39;wxy", [508, 509]),
+    ];
+    const limits = { maxStepsPerKey: 10_000 };
+    expect(checkHistory([...retriedPuts, ...retriedAppends], { limits }).verdict).toBe("legal");
   });
 
   test("50,000 operations of 16 clients on one key don't overflow the stack", () => {
