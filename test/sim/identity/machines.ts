@@ -534,8 +534,31 @@ export class Machines implements NodeKind<Machine> {
       if (pending.length === 0) return this.#countReadmissions(history);
       const lost = pending.find((member) => this.#isLost(history, member));
       if (lost !== undefined) this.#remove(history, lost.id);
+      for (const member of pending) this.#stopOutdatedPeers(history, member);
     }
     throw new Error(`${findHistory()?.name ?? "no cluster"} did not recover: ${this.#describe()}`);
+  }
+
+  /**
+   * An empty node trusts only the peers in its config file, and the members that they list. If all of those have been
+   * removed, it waits until the operator stops the removed peers and restarts it.
+   */
+  #stopOutdatedPeers(history: History, member: Member): void {
+    const machine = this.#getMachine(member);
+    if (!machine.isBlank) return;
+    const { listed, isEmbedded = false } = machine.setup!;
+    // A config file also gives the ID to expect at each address.
+    const isPeer = ({ node }: Machine, id: number): boolean =>
+      node?.directory.history === history && (isEmbedded || node.raft.id === id);
+    const peers = listed.map((at) => this.#machines[at]!).filter(isPeer);
+    const isCurrent = ({ publicKey }: Member): boolean =>
+      history.members.members.some((it) => it.publicKey === publicKey);
+    const isOutdated = ({ node }: Machine): boolean =>
+      history.isRevoked(node!.directory) && !node!.raft.committedMembers.members.some(isCurrent);
+    if (peers.length === 0 || !peers.every(isOutdated)) return;
+    this.#context.count("outdated peers stopped");
+    for (const peer of peers) peer.decommission();
+    machine.crash();
   }
 
   #startOver(): void {
