@@ -45,6 +45,9 @@ describe("KvStateMachine", () => {
     expect(text(machine)).toBe("a");
     machine.apply(put(2, "z", "boost"), 4);
     expect(text(machine)).toBe("z");
+    // Unlike an append, a plain put is not evaluated as a transaction.
+    machine.apply(put(2, "y"), 5);
+    expect(text(machine)).toBe("z");
   });
 
   test("keeps no reference to the command, whose memory may be reused", () => {

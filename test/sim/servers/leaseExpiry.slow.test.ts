@@ -454,6 +454,21 @@ test("a partitioned leader can't renew a lease", async () => {
   await expectWithin(1500, () => !has(leader(), "a"));
 });
 
+test("a partitioned leader doesn't serve a key whose lease its successor has revoked", async () => {
+  await start(3);
+  await write(...grant("L", 100_000, "a"));
+  await advance(500);
+  const old = leader();
+  cluster.disconnect(old);
+  await elect(1);
+  await write({ kind: OperationKind.revoke, lease: bytes("L") });
+  const respond = vi.fn<() => void>();
+  old.serve(readMethod, encode(readMethod.request, { reads: [{ key: bytes("a") }] }), respond);
+  await advance(100);
+  expect([old.core!.role, has(old, "a")]).toEqual(["leader", true]);
+  expect(respond).not.toHaveBeenCalled();
+});
+
 test("a leader that is still applying earlier entries honors their renewals", async () => {
   await start(3);
   await write(...grant("L", 3000, "a"), putFor("b", 100_000));
