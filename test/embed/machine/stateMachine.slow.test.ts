@@ -104,10 +104,15 @@ describe("propose", () => {
 
   test("does not reach the leader from a partitioned follower", async () => {
     const { cluster, leader, follower, read } = await startJournals();
+    // Until a replica has applied an entry, it accepts no proposal, so the outcome would be certain.
+    await cluster.replica(follower).propose("first");
     cluster.cutOff(follower);
     const proposed = cluster.replica(follower).propose("x", { timeoutMs: 200 });
     await expect(proposed).rejects.toMatchObject({ code: "TIMEOUT", mayHaveHappened: true });
-    expect((await read(leader)).items).toEqual([]);
+    expect((await read(leader)).items).toEqual(["first"]);
+    // Long enough for the follower to give up on its leader.
+    const barrier = cluster.replica(follower).readBarrier({ timeoutMs: 3_000 });
+    await expect(barrier).rejects.toMatchObject({ code: "TIMEOUT" });
   });
 
   test("rejects with the CommandRejectedError that apply threw, and the replicas continue", async () => {
