@@ -137,6 +137,19 @@ describe("an existing cluster", () => {
     expect(choose({ reports: [outdated, impostor] })).toContain("waiting for its leader");
   });
 
+  test("is awaited with a remedy, if every configured peer is reported as removed", () => {
+    const before = { ...real, ...view(3, [peer(0, { publicKey: "old" }), ...all]) };
+    const reports = [report(1, before), report(2, before)];
+    const withInbound = (members: Members): Members | string =>
+      choose({ reports: [...reports, { ...report(3, members), isDialed: false }] });
+    expect(withInbound(without(real, 1, 2))).toMatch(
+      /reports nodes 1, 2 as removed.*member list.*stop nodes 1, 2 and restart this node/,
+    );
+    // Node 2 is still a member, so it will catch up. Another cluster knows nothing about these nodes.
+    for (const members of [without(real, 1), createCluster(without(real, 1, 2))])
+      expect(withInbound(members)).toMatch(/at its recorded address$/);
+  });
+
   test("is not adopted from a node that merely connected, if a configured peer has another", () => {
     const inbound = { ...report(2, createCluster(view(3, all))), isDialed: false };
     const reports = [inbound, report(1, withIdentities(real, [peer(0, { publicKey: "old" })]))];
