@@ -2,7 +2,7 @@ import { expect, test } from "vitest";
 import { MprpcController } from "../../rpc/mprpcController.js";
 import type { StreamOutput, StreamSource } from "../../rpc/service.js";
 import { toAsyncIterable } from "../../rpc/streamSource.js";
-import { collectGarbage } from "../support/memory.js";
+import { expectCollected } from "../support/memory.js";
 
 class OneMessage implements StreamSource {
   start(output: StreamOutput): void {
@@ -25,9 +25,6 @@ async function readOne(controller: MprpcController): Promise<WeakRef<StreamSourc
 
 test("a call that reads sources sequentially does not retain them", async () => {
   const controller = new MprpcController();
-  const source = await readOne(controller);
-  await new Promise((resolve) => setImmediate(resolve));
-  collectGarbage();
-  expect(source.deref()).toBeUndefined();
+  await expectCollected([await readOne(controller)]);
   expect(controller.isCanceled()).toBe(false);
 });

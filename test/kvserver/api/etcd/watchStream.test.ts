@@ -10,7 +10,7 @@ import { WatchStream, type WatchBackend } from "../../../../kvserver/api/etcd/wa
 import { wrapMethod } from "../../../../kvserver/api/etcd/wrapService.js";
 import { MprpcController } from "../../../../rpc/mprpcController.js";
 import { encode } from "../../../support/encoding.js";
-import { collectGarbage } from "../../../support/memory.js";
+import { expectCollected } from "../../../support/memory.js";
 import { WatchedNode } from "../../watch/watchedNode.js";
 import { comparable } from "./caller.js";
 
@@ -90,9 +90,7 @@ test("a node that is loading does not retain the closed streams that have asked 
     client.close();
     clients.push(new WeakRef(client));
   }
-  await new Promise(setImmediate);
-  collectGarbage();
-  expect(clients.filter((it) => it.deref()).length).toBeLessThan(5);
+  await expectCollected(clients, 4);
   finish(() => {});
 });
 
