@@ -4,16 +4,21 @@ import {
   LeaseDescriptor,
   WatchDescriptor,
 } from "../../../../kvserver/api/etcd/gen/services.js";
-import { eventually } from "../../../support/eventually.js";
+import { eventually, waitTimeoutMs } from "../../../support/eventually.js";
+import { closeAfterTest, startNodes } from "../../../support/fixtures.js";
+import { steadyLeader } from "../../../support/inProcessCluster.js";
+import { Caller } from "./caller.js";
 import { shareEtcdPorts } from "./etcdPorts.js";
 
 const ports = shareEtcdPorts();
 
 test("calls and streams that require a leader outlast an election", async () => {
-  const { cluster, callers } = ports;
+  // The grace period grows with the election timeout. The default of 3 s is too short for a busy machine.
+  const settings = { ...steadyLeader, requestTimeoutMs: waitTimeoutMs };
+  const cluster = await startNodes(3, settings, { etcd: true });
   const old = await cluster.leader();
   const [id, other] = [(old + 1) % 3, (old + 2) % 3];
-  const caller = callers[id]!;
+  const caller = closeAfterTest(new Caller(cluster.etcdAddresses[id]!));
   const key = Buffer.from("elected");
   caller.requiresLeader = true;
   const watches = [caller.stream(WatchDescriptor, "Watch")];
@@ -22,7 +27,7 @@ test("calls and streams that require a leader outlast an election", async () => 
 
   // The election cannot end before the calls have arrived.
   cluster.cutOffRaft(other);
-  await cluster.stop(old);
+  await cluster.crash(old);
   await eventually(
     "the loss of the leader",
     async () => cluster.node(id).raft.leaderId === undefined,
@@ -40,7 +45,6 @@ test("calls and streams that require a leader outlast an election", async () => 
     expect(await watch.next()).toHaveProperty("events");
     watch.cancel();
   }
-  await cluster.start(old);
 });
 
 test("a node without a leader rejects clients that require one", async () => {
