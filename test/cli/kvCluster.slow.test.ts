@@ -59,17 +59,26 @@ describe("list, count and del", () => {
   it("accept a prefix and print tables", async () => {
     await kv(["put", "table/b", "two\nlines"]);
     const { revision } = await clerk.put("table/long", "1", { ttlMs: 3_600_000 });
-    const { out } = await kv(["list", "table/"]);
     const [first, second] = [`${revision - 1}`.padEnd(8), `${revision}`.padEnd(8)];
-    expect(out).toBe(
-      [
-        "revision  ttl     key         value",
-        `${first}          table/b     two\\x0alines`,
-        `${second}  3600 s  table/long  1`,
-        "",
-      ].join("\n"),
-    );
-    expect((await kv(["get", "table/", "--prefix"])).out).toBe(out);
+    for (const args of [
+      ["list", "table/"],
+      ["get", "table/", "--prefix"],
+    ]) {
+      const { out } = await kv(args);
+      // The TTL keeps running, so a later read gives the lower bound.
+      const { ttlMs } = (await clerk.getEntry("table/long"))!;
+      const seconds = Number(/(\d+) s /.exec(out)?.[1]);
+      expect(seconds).toBeGreaterThanOrEqual(ttlMs! / 1_000);
+      expect(seconds).toBeLessThanOrEqual(3_600);
+      expect(out).toBe(
+        [
+          "revision  ttl     key         value",
+          `${first}          table/b     two\\x0alines`,
+          `${second}  ${seconds} s  table/long  1`,
+          "",
+        ].join("\n"),
+      );
+    }
     expect((await kv(["list", "table/", "--keys"])).out).not.toContain("lines");
     expect((await kv(["count", "table/"])).out).toBe("2\n");
     expect((await kv(["del", "table/"])).out).toBe("0\n");

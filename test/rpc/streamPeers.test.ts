@@ -62,9 +62,12 @@ describe("a client-side stream", () => {
     const { channel, headers } = await startScriptedServer(({ call_id }, connection) => {
       connection.send(replyFrame({ call_id }));
     });
-    await collect(watch(channel, { timeoutMs: 5_000 }));
-    expect(headers[0]!.timeout_ms).toBeGreaterThan(4_000);
-    expect(headers[0]!.timeout_ms).toBeLessThanOrEqual(5_000);
+    const timeoutMs = 600_000;
+    const startMs = performance.now();
+    await collect(watch(channel, { timeoutMs }));
+    const elapsedMs = Math.ceil(performance.now() - startMs);
+    expect(headers[0]!.timeout_ms).toBeGreaterThanOrEqual(timeoutMs - elapsedMs);
+    expect(headers[0]!.timeout_ms).toBeLessThanOrEqual(timeoutMs);
   });
 
   const violations: [string, (id: number) => Buffer, string, string][] = [
