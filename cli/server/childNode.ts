@@ -62,6 +62,10 @@ export class ChildNode {
     return this.#exit;
   }
 
+  onAdminProblem(listener: (problem: string) => void): void {
+    this.#child.on("message", (message) => typeof message === "string" && listener(message));
+  }
+
   stop(): void {
     if (this.#exit === null) platform.stopChild(this.#child);
   }

@@ -155,7 +155,7 @@ async function runAll(args: RunArguments, terminal: Terminal): Promise<number> {
     queryStatus: (node) =>
       queryStatus(node, certs && getNodeCertsDirectory(certs, node.id), secret),
     signals: signalsFor(args),
-    adminUrl: getAdminUrl(settings, configFile.nodes[0]!, (certs ?? secret) !== undefined),
+    adminUi: describeAdminUi(settings, configFile.nodes[0]!, (certs ?? secret) !== undefined),
     hints: [
       ...(root === undefined || existsSync(root)
         ? []
@@ -169,14 +169,14 @@ async function runAll(args: RunArguments, terminal: Terminal): Promise<number> {
   });
 }
 
-/** Returns undefined if the node serves no admin UI. */
-function getAdminUrl(
+function describeAdminUi(
   { node, replica }: Settings,
   { port }: NodeAddress,
   hasTls: boolean,
-): string | undefined {
+): string {
   const { adminHost, adminPort } = { ...nodeDefaults, ...node };
-  if (adminPort === 0 || replica.commandCodec === "boost") return undefined;
+  if (replica.commandCodec === "boost") return "disabled by commandCodec=boost";
+  if (adminPort === 0) return "disabled by adminPort=0";
   const scheme = hasTls && !isLoopbackHost(adminHost) ? "https" : "http";
   const host = wildcardHosts.includes(adminHost) ? "127.0.0.1" : adminHost;
   return `${scheme}://${formatAddress({ host, port: getAdminPort(adminPort, port) })}/`;

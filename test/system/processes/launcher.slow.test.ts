@@ -1,5 +1,5 @@
 import { spawn } from "node:child_process";
-import { readFile } from "node:fs/promises";
+import { readFile, writeFile } from "node:fs/promises";
 import path from "node:path";
 import { describe, expect, onTestFinished, test } from "vitest";
 import { Clerk } from "../../../clerk/index.js";
@@ -7,6 +7,7 @@ import { command as cert } from "../../../cli/cert.js";
 import { writeConfigWithFreePorts } from "../../../cli/server/serverCommand.js";
 import { isRunning } from "../../../lib/platform.js";
 import { eventually, waitTimeoutMs } from "../../support/eventually.js";
+import { freePorts } from "../../support/freePorts.js";
 import { mainScript, root } from "../../support/processCluster.js";
 import { Subprocess } from "../../support/subprocess.js";
 import { tempDir } from "../../support/tempDir.js";
@@ -88,6 +89,28 @@ describe("a launched cluster", () => {
     const clerk = new Clerk(launched.nodesFile, { timeoutMs: waitTimeoutMs });
     expect(await clerk.add("needs both nodes", 1)).toBe(1);
     await clerk.close();
+  });
+
+  // Other systems have only one loopback address.
+  test.runIf(process.platform === "linux")(
+    "reports a node whose admin port is taken, and the setting to change",
+    async () => {
+      const launched = await launchTwo(undefined, async (dir) => {
+        const [port] = await freePorts(1);
+        const lines = [0, 1].map((id) => `node${id}ip=127.0.1.${id + 1}\nnode${id}port=${port}\n`);
+        await writeFile(path.join(dir, "nodes.conf"), lines.join(""));
+        return [];
+      });
+      await eventually("the warning", async () => launched.getOutput().includes("admin server"));
+      expect(launched.getOutput()).toMatch(
+        /^Node (\d): admin server is disabled: .*127\.0\.0\.1:\d+.*Change node\1port/m,
+      );
+    },
+  );
+
+  test("names the setting that disables the admin UI", async () => {
+    const launched = await launchTwo(undefined, async () => ["-n", "2", "--set", "adminPort=0"]);
+    expect(launched.getOutput()).toContain("Admin UI: disabled by adminPort=0\n");
   });
 
   test("uses TLS when certificates are configured", async () => {
