@@ -96,7 +96,9 @@ export class ServerConnection
     this.#owner = owner;
     this.#surplus = surplus;
     const { options } = owner;
-    this.#peer = `${socket.remoteAddress ?? "?"}:${socket.remotePort ?? 0}`;
+    // A connection that is not TCP may have a name instead of an address.
+    const { peerName } = socket as { peerName?: string };
+    this.#peer = peerName ?? `${socket.remoteAddress ?? "?"}:${socket.remotePort ?? 0}`;
     const { maxHeaderBytes, maxRequestBytes: maxBodyBytes } = options;
     this.#limits = { maxHeaderBytes, maxBodyBytes };
     this.#reader = new FrameReader(new RequestHeader(), false, this.#limits, this);
