@@ -121,6 +121,8 @@ export interface TimelineEvent {
   atMs: number;
   kind: "election" | "members" | "backup" | "start" | "finding";
   text: string;
+  /** Present if this event has replaced earlier ones: how often it has occurred, and when it first did. */
+  history?: { count: number; firstMs: number };
 }
 
 /** Cluster events, newest first. */

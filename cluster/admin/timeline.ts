@@ -1,4 +1,3 @@
-import { dateNow } from "../../lib/timers.js";
 import type { NodeStatus } from "../../proto/nodeStatus.js";
 import type { Members } from "../../raft/core/index.js";
 import type { TimelineEvent } from "./apiTypes.js";
@@ -16,7 +15,7 @@ const roleChanges = {
 /** Cluster events since this node started, derived by comparing successive observations. */
 export class Timeline {
   /** Recorded events, newest first. */
-  readonly events: TimelineEvent[] = [];
+  readonly events: (TimelineEvent & { key: string })[] = [];
   #term = 0;
   #leader: number | undefined;
   #members: Members | null = null;
@@ -27,10 +26,15 @@ export class Timeline {
   /** Active findings that have been recorded in `events`. */
   readonly #noted = new Map<string, string>();
 
-  /** Inserts by time, because starts and backups are reported after the fact. */
-  add(kind: TimelineEvent["kind"], text: string, atMs = dateNow()): void {
+  /** Replaces the event with the same `key`, so that repeats don't evict others. */
+  add(kind: TimelineEvent["kind"], text: string, atMs: number, key = text, count = 1): void {
+    const at = this.events.findIndex((event) => event.key === key);
+    const [old] = at < 0 ? [] : this.events.splice(at, 1);
+    const past = old && (old.history ?? { count: 1, firstMs: old.atMs });
+    const history = past && { ...past, count: past.count + count };
+    // Insert by time, because starts and backups are reported after the fact.
     const newer = this.events.findLastIndex((event) => event.atMs > atMs);
-    this.events.splice(newer + 1, 0, { atMs, kind, text });
+    this.events.splice(newer + 1, 0, { atMs, kind, text, key, ...(history && { history }) });
     this.events.length = Math.min(this.events.length, maxEvents);
   }
 
@@ -51,12 +55,12 @@ export class Timeline {
     for (const [id, what] of now) {
       if (this.#noted.has(id) || !before.has(id)) continue;
       this.#noted.set(id, what);
-      this.add("finding", what, atMs);
+      this.add("finding", what, atMs, id);
     }
     for (const [id, what] of this.#noted) {
       if (now.has(id) || before.has(id)) continue;
       this.#noted.delete(id);
-      this.add("finding", `Resolved: ${what}`, atMs);
+      this.add("finding", `Resolved: ${what}`, atMs, id, 0);
     }
   }
 

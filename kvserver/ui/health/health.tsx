@@ -97,18 +97,24 @@ interface RecentEventsProps {
 }
 
 function RecentEvents({ nowMs, timeline }: RecentEventsProps) {
+  const when = (atMs: number) =>
+    nowMs - atMs < dayMs ? clockTime(atMs) : `${span(nowMs - atMs)} ago`;
   return (
     <Card title="Recent events" note="newest first">
       {timeline?.events.length === 0 && <p class="quiet">No events since this node started.</p>}
       <ul class="entries">
-        {timeline?.events.slice(0, entriesShown).map(({ atMs, text }) => {
+        {timeline?.events.slice(0, entriesShown).map(({ atMs, text, history }) => {
+          const times = history?.count === 1 ? "began" : `${history?.count} times, first`;
           const iso = new Date(atMs).toISOString();
           return (
             <li key={`${atMs} ${text}`}>
               <time dateTime={iso} title={iso}>
-                {nowMs - atMs < dayMs ? clockTime(atMs) : `${span(nowMs - atMs)} ago`}
+                {when(atMs)}
               </time>
-              <div>{text}</div>
+              <div>
+                {text}
+                {history && <span class="quiet">{` (${times} ${when(history.firstMs)})`}</span>}
+              </div>
             </li>
           );
         })}

@@ -163,6 +163,12 @@ const incidents: Readonly<Record<string, (nowMs: number) => Incident>> = {
     events: [
       { atMs: nowMs - 2 * minuteMs, kind: "election", text: "Node 0 became the leader in term 8" },
       { atMs: nowMs - 9 * minuteMs, kind: "finding", text: "Node 3 is not responding" },
+      {
+        atMs: nowMs - 12 * minuteMs,
+        kind: "finding",
+        text: "Resolved: Node 1 is overloaded",
+        history: { count: 7, firstMs: nowMs - 50 * minuteMs },
+      },
     ],
   }),
   stuckStateMachine: () => ({

@@ -36,6 +36,14 @@ describe.skipIf(chromiumPath === null)("the admin UI", () => {
     server.close();
   });
 
+  test("shows how often an event has occurred", async () => {
+    const name = stateNames.find((it) => recordedState(it).events.some(({ history }) => history));
+    const { page } = await openPage(browser, `${address}/${name}/`);
+    expect(await page.getByText("Node 1 is overloaded").textContent()).toContain(
+      "(7 times, first ",
+    );
+  });
+
   test.each(stateNames)("shows the diagnosis first: %s", async (name) => {
     const { page, warnings } = await openPage(browser, `${address}/${name}/`);
     const { sentence, findings, verdict } = recordedState(name).overview;
