@@ -1,6 +1,9 @@
-import { expect, it } from "vitest";
+import { getEventListeners } from "node:events";
+import { describe, expect, it } from "vitest";
 import { bytes } from "../../clerk/codecs.js";
-import { withStore, type StoreHarness } from "./fakeCluster.js";
+import type { ClerkError } from "../../clerk/index.js";
+import { RpcStatus } from "../../rpc/status.js";
+import { FakeCluster, withStore, type StoreHarness } from "./fakeCluster.js";
 import { getFailure } from "./harness.js";
 
 function writesOf({ nodes }: StoreHarness): number {
@@ -159,3 +162,88 @@ it("an update does not write a key back that was deleted since the previous upda
     expect(await clerk.update("a", (value) => value && "2")).toBeUndefined();
     expect(model.data).toEqual({});
   }));
+
+describe("a canceled update", () => {
+  /** Starts one update of "k" for each tail. Its read arrives after 10 ms, and its write after 30 ms. */
+  async function start(...tails: string[]) {
+    const cluster = new FakeCluster();
+    const client = cluster.client();
+    await cluster.wait(client.clerk.put("k", ""));
+    client.latencyMs = 10;
+    const controllers = tails.map(() => new AbortController());
+    const outcomes: unknown[] = tails.map(() => "pending");
+    const updates = tails.map((tail, at) =>
+      client.clerk
+        .update("k", (value) => `${value!}${tail}`, { signal: controllers[at]!.signal })
+        .then(
+          () => (outcomes[at] = "ok"),
+          ({ code, mayHaveHappened }: ClerkError) => (outcomes[at] = `${code} ${mayHaveHappened}`),
+        ),
+    );
+    const abortAfter = async (ms: number, ...positions: number[]): Promise<void> => {
+      await cluster.clock.advance(ms);
+      for (const at of positions) controllers[at]!.abort();
+      await cluster.clock.advance(0);
+    };
+    const finish = async (): Promise<string | undefined> => {
+      await cluster.wait(Promise.all(updates));
+      await cluster.clock.advance(60_000);
+      return cluster.model.data["k"];
+    };
+    return { cluster, client, controllers, outcomes, abortAfter, finish };
+  }
+
+  it.each([0, 1, 2])("at position %i fails at once, and is never sent", async (at) => {
+    const { outcomes, abortAfter, finish } = await start("0", "1", "2");
+    await abortAfter(5, at);
+    expect(outcomes).toEqual(Array(3).fill("pending").with(at, "CANCELLED false"));
+    expect(await finish()).toBe("012".replace(`${at}`, ""));
+    expect(outcomes).toEqual(Array(3).fill("ok").with(at, "CANCELLED false"));
+  });
+
+  it("may have happened if its batch is in flight, and the others succeed", async () => {
+    const { outcomes, abortAfter, finish } = await start("a", "b");
+    await abortAfter(25, 0);
+    expect(outcomes).toEqual(["CANCELLED true", "pending"]);
+    expect(await finish()).toBe("ab");
+    expect(outcomes[1]).toBe("ok");
+  });
+
+  it("is left out of the attempt after a conflict", async () => {
+    const { cluster, abortAfter, finish } = await start("a", "b");
+    await abortAfter(25, 1);
+    cluster.model.store.put(Buffer.from("k"), Buffer.from("other "));
+    cluster.model.store.commit();
+    expect(await finish()).toBe("other a");
+  });
+
+  it("does not fail another update with its oversized value", async () => {
+    const { cluster, client, controllers, outcomes, finish } = await start("a", "b");
+    const { onRequest } = client.node;
+    client.node.onRequest = (request) => {
+      if (request.write?.operations[0]?.value.length !== 2) return onRequest!(request);
+      controllers[1]!.abort();
+      request.fail(RpcStatus.INVALID_ARGUMENT, "the value is too large");
+    };
+    expect(await finish()).toBe("a");
+    expect([outcomes[0], cluster.model.data]).toEqual(["ok", { k: "a" }]);
+  });
+
+  it("stops the retries of its batch if it was the last one", async () => {
+    const { cluster, client, outcomes, abortAfter, finish } = await start("a", "b");
+    await cluster.clock.advance(15);
+    client.node.onRequest = (request) => request.fail(RpcStatus.UNAVAILABLE, "refused", false);
+    await abortAfter(1_000, 0, 1);
+    expect(outcomes).toEqual(["CANCELLED true", "CANCELLED false"]);
+    const { length } = client.node.requests;
+    expect(await finish()).toBe("");
+    expect(client.node.requests).toHaveLength(length);
+  });
+
+  it("leaves no listener on its signal", () =>
+    withStore(async ({ clerk }) => {
+      const { signal } = new AbortController();
+      await Promise.all(["a", "b"].map((value) => clerk.update("k", () => value, { signal })));
+      expect(getEventListeners(signal, "abort")).toEqual([]);
+    }));
+});
