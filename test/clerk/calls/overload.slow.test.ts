@@ -133,6 +133,20 @@ describe("writes", () => {
     expect(countServed(errors.slice(-800))).toBeGreaterThan(0.7 * 200);
   });
 
+  test("are served in a rush of locks that are aborted before their grants are sent", async () => {
+    const { cluster, clerk, arrive, sleep } = await start();
+    const errors = await arrive(200, 8, async (at) => {
+      if (at % 10 === 0) return clerk.put("key", "", { timeoutMs: 3_000 });
+      const controller = new AbortController();
+      const lock = clerk.lock(`${at}`, { signal: controller.signal });
+      void sleep(1).then(() => controller.abort());
+      return lock;
+    });
+    expect(countServed(errors)).toBe(160);
+    await cluster.clock.advance(1_000);
+    expect(Object.keys(cluster.model.data)).toEqual(["first", "key"]);
+  });
+
   test("of a rush don't keep a queue from running each job once", async () => {
     const { cluster, clerk, arrive } = await start();
     const queue = new Queue<number>(clerk, "jobs");
@@ -157,17 +171,28 @@ describe("updates of one key", () => {
     expect(Number(cluster.model.data["n"])).toBeLessThanOrEqual(countServed(errors) + unknown);
   });
 
-  test("with signals share one read, and skip an update that has ended while waiting", async () => {
+  test("with signals are all served at ten calls per round trip", async () => {
+    const { cluster, clerk, arrive } = await start();
+    const errors = await arrive(100, 5, () =>
+      clerk
+        .json<number>("")
+        .update("n", increment, { ...limits, signal: new AbortController().signal }),
+    );
+    expect([countServed(errors), cluster.model.data["n"]]).toEqual([500, "500"]);
+  });
+
+  test("in several batches share one read, and skip an update that has ended while waiting", async () => {
     const { cluster, client, clerk, sleep } = await start();
     const [live, aborted, change] = [
       new AbortController(),
       new AbortController(),
       vi.fn<typeof increment>(increment),
     ];
-    const update = ({ signal }: AbortController, timeoutMs?: number) =>
+    const update = ({ signal }: AbortController, timeoutMs: number) =>
       getError(clerk.json<number>("").update("n", change, { signal, timeoutMs }));
     const before = client.node.requests.length;
-    const updates = [update(live), update(live), update(live), update(aborted), update(live, 250)];
+    const updates = [5_001, 5_002, 5_003].map((timeoutMs) => update(live, timeoutMs));
+    updates.push(update(aborted, 5_004), update(live, 250));
     void sleep(250).then(() => aborted.abort());
     const errors = await cluster.wait(Promise.all(updates));
     expect(errors.flatMap((it) => it?.code ?? [])).toEqual(["CANCELLED", "TIMEOUT"]);
@@ -182,17 +207,16 @@ describe("updates of one key", () => {
     "read the key once more if a value from the last known state is rejected (%#)",
     async (second, code) => {
       const { cluster, clerk } = await start();
-      const { signal } = new AbortController();
       const change = vi
         .fn<(value?: string) => string>()
         .mockReturnValueOnce("x".repeat(5e6))
         .mockReturnValue(second);
-      const first = clerk.update("key", () => "stale", { signal });
+      const first = clerk.update("key", () => "stale", { timeoutMs: 5_000 });
       void first.then(() => {
         cluster.model.store.put(Buffer.from("key"), Buffer.from("current"));
         return cluster.model.store.commit();
       });
-      const error = await cluster.wait(getError(clerk.update("key", change, { signal })));
+      const error = await cluster.wait(getError(clerk.update("key", change)));
       expect(error?.code).toBe(code);
       expect(change.mock.calls).toEqual([["stale"], ["current"]]);
     },
