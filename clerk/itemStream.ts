@@ -6,8 +6,8 @@ export interface ItemSource<Item> {
   next(): Promise<readonly Item[] | null>;
   /** Called when the consumer stops iterating. A pending `next` must settle promptly. */
   end(): void;
-  /** Gives all remaining batches one deadline. */
-  shareDeadline?(): void;
+  /** Called by `toArray`. All remaining batches form one result, so they share a deadline and a revision. */
+  beginCollecting?(): void;
 }
 
 /** Single-use async iterator over items that arrive in batches. */
@@ -45,7 +45,7 @@ export class ItemStream<Item> implements AsyncIterableIterator<Item, undefined> 
   /** Collects all remaining items, within one `timeoutMs`. Use it only on finite streams. */
   async toArray(): Promise<Item[]> {
     const items: Item[] = [];
-    this.#source.shareDeadline?.();
+    this.#source.beginCollecting?.();
     // Drain whole batches, because `for await` would cost a microtask per item.
     for (;;) {
       while (this.#taken < this.#items.length) items.push(this.#items[this.#taken++]!);

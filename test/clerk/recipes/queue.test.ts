@@ -1,6 +1,7 @@
 import { expect, test } from "vitest";
 import { Queue, UnrecoverableError, type JobInfo } from "../../../clerk/recipes/index.js";
 import { eventually } from "../../support/eventually.js";
+import { withStore } from "../fakeCluster.js";
 import { ManualClock, startCluster } from "./support.js";
 
 test("jobs are deduplicated, replaced, canceled and run, and leave no keys behind", async () => {
@@ -69,3 +70,54 @@ test("jobs that fail together are retried at different times, around a backoff t
     clock.advance(1.5 * meanMs);
   }
 });
+
+test("get finds a job in each state, and none that has finished", async () => {
+  const clock = new ManualClock("2030-01-01");
+  const queue = new Queue<string>((await startCluster()).clerk({ clock }), "q");
+  const waitFor = (id: string, state?: string) =>
+    eventually(`the state ${state}`, async () => (await queue.get(id))?.state === state);
+  await expect(queue.get("")).rejects.toMatchObject({ code: "INVALID_ARGUMENT" });
+  expect(await queue.get("a")).toBeUndefined();
+  await queue.enqueue("good", { id: "a", delayMs: 1_000 });
+  const job = { id: "a", message: "good", attempts: 0, dueMs: clock.now() + 1_000 };
+  expect(await queue.get("a")).toEqual({ ...job, state: "delayed" });
+  clock.advance(1_000);
+  expect(await queue.get("a")).toEqual({ ...job, state: "waiting" });
+
+  let finish!: () => void;
+  const finished = new Promise<void>((resolve) => (finish = resolve));
+  const handler = ({ message }: { message: string }) =>
+    message === "good" ? finished : Promise.reject(new UnrecoverableError("no such order"));
+  const worker = queue.work(handler, { onError() {} });
+  await waitFor("a", "active");
+  finish();
+  await waitFor("a", undefined);
+  await queue.enqueue("bad", { id: "a" });
+  await waitFor("a", "dead");
+  const error = expect.stringContaining("no such order");
+  expect(await queue.get("a")).toEqual({
+    id: "a",
+    message: "bad",
+    attempts: 1,
+    error,
+    state: "dead",
+  });
+  await worker.stop();
+});
+
+test("get finds a job that moves between its requests", () =>
+  withStore(async ({ cluster, clerk, model }) => {
+    const reader = cluster.client();
+    const queue = new Queue<string>(clerk, "q");
+    await queue.enqueue("first", { id: "a" });
+    const { onRequest } = reader.node;
+    reader.node.onRequest = async (request) => {
+      reader.node.onRequest = onRequest;
+      const reply = model.execute(request);
+      await queue.cancel("a");
+      await queue.enqueue("second", { id: "a", delayMs: 3_600_000 });
+      reply();
+    };
+    const job = await new Queue(reader.clerk, "q").get("a");
+    expect(job).toMatchObject({ message: "second", state: "delayed" });
+  }));
