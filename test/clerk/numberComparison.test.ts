@@ -192,6 +192,20 @@ it.each(orderings)(
     }),
 );
 
+it.each([
+  [">=", ">"],
+  [">", ">="],
+  ["<=", "<"],
+  ["<", "<="],
+] as const)("guards with %s and %s count as the same relation", (first, second) =>
+  withStore(async ({ clerk }) => {
+    const one = clerk.transaction().compare("n", "number", first, 3);
+    expect(() => one.compare("n", "number", second, 2)).toThrow("twice");
+    const all = clerk.transaction().compareRange({ prefix: "n" }, "number", first, 3);
+    expect(() => all.compareRange({ prefix: "n" }, "number", second, 2)).toThrow("twice");
+  }),
+);
+
 it("other keys, relations and fields may be compared beside a guard", () =>
   withStore(async ({ clerk }) => {
     const steps = clerk

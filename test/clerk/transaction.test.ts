@@ -1,4 +1,5 @@
 import { describe, expect, it } from "vitest";
+import type { Clerk, Transaction } from "../../clerk/index.js";
 import type { Namespace } from "../../clerk/index.js";
 import { Outcome } from "../../proto/keyValue.js";
 import { RpcStatus } from "../../rpc/status.js";
@@ -238,3 +239,19 @@ describe("a transaction", () => {
       expect(failure).toMatchObject({ code: "NOT_SUPPORTED", mayHaveHappened: false });
     }));
 });
+
+it.each<[string, (outer: Transaction, clerk: Clerk) => unknown]>([
+  ["a put", (outer) => outer.put("b", "")],
+  ["a read", (outer) => outer.read("b")],
+  ["a check", (outer) => outer.check("b", null)],
+  ["a fence", (outer) => outer.holding({ key: Buffer.from("b"), token: 1 })],
+  ["an otherwise", (outer) => outer.otherwise(() => {})],
+  ["a put in another namespace", (outer, clerk) => outer.in(clerk.namespace("n/")).put("b", "")],
+])("a branch that adds %s to the outer transaction is rejected", (_, add) =>
+  withStore(async ({ clerk }) => {
+    const [first, second] = [clerk.transaction().check("a", null), clerk.transaction()];
+    expect(() => first.otherwise(() => void add(first, clerk))).toThrow("outer transaction");
+    const build = (steps: Transaction) => [steps.put("a", ""), add(second, clerk)];
+    expect(() => second.ifAbsent("a", build)).toThrow("outer transaction");
+  }),
+);
