@@ -1,34 +1,44 @@
 import { ClerkError, type Clerk, type Lock } from "../../../clerk/index.js";
 import type { FencedWrite } from "../../support/linearizability/revisions/exclusion.js";
 import type { Prng } from "../../support/prng.js";
+import { RushWork } from "./rushWork.js";
 
 const name = "shared";
 const maxTtlMs = 3_000;
 const maxHoldMs = 300;
 /** Maximum time that a client waits for the lock. */
 const maxWaitMs = 5_000;
+/** Probability that a rush follows an attempt to acquire the lock. */
+const rushChance = 0.5;
 
-/** Checks mutual exclusion among the holders of one lock. */
+/** Checks mutual exclusion among the holders of one lock, and the permits of one semaphore. */
 export class LockReferee {
   readonly writes: FencedWrite[] = [];
   /** Number of lock acquisitions. */
   acquisitions = 0;
+  /** Number of acquired permits of the semaphore. */
+  permitCount = 0;
   clocksAreGood: boolean;
-  #holders: readonly { readonly token: number; readonly isHeld: () => boolean }[] = [];
+  /** By the number of permits. */
+  readonly #holders = new Map<
+    number,
+    { readonly token: number; readonly isHeld: () => boolean }[]
+  >();
 
   /** @param clocksAreGood whether clock drift is within the Clerk's bound. If not, only fenced writes are checked. */
   constructor(clocksAreGood: boolean) {
     this.clocksAreGood = clocksAreGood;
   }
 
-  /** Returns a violation message if another client still believes that it holds the lock. */
-  acquired(token: number, isHeld: () => boolean): string | null {
-    this.acquisitions++;
-    this.#holders = this.#holders.filter((holder) => holder.isHeld());
-    const [other] = this.#holders;
-    this.#holders = [...this.#holders, { token, isHeld }];
-    if (other === undefined || !this.clocksAreGood) return null;
-    return `the lock has two holders, with the tokens ${other.token} and ${token}`;
+  /** Returns a violation message if other clients still believe that they hold all permits. */
+  acquired(token: number, isHeld: () => boolean, permits = 1): string | null {
+    if (permits === 1) this.acquisitions++;
+    else this.permitCount++;
+    const others = this.#holders.get(permits)?.filter((holder) => holder.isHeld()) ?? [];
+    this.#holders.set(permits, [...others, { token, isHeld }]);
+    if (others.length < permits || !this.clocksAreGood) return null;
+    const tokens = others.map((it) => it.token).join(", ");
+    return `a lock has more than ${permits} holders, with the tokens ${tokens} and ${token}`;
   }
 }
 
@@ -41,14 +51,16 @@ export interface LockWorkContext {
   readonly failed: (error: Error) => void;
 }
 
-/** A client that repeatedly acquires a lock, writes under it, and releases it. */
+/** A client that repeatedly acquires a lock, writes under it, and releases it. In between, it starts rushes. */
 export class LockWork {
+  readonly rushes: RushWork;
   readonly #context: LockWorkContext;
   #isStopped = true;
   #isRunning = false;
   #waiting = new AbortController();
 
-  constructor(context: LockWorkContext) {
+  constructor(clientName: string, context: LockWorkContext) {
+    this.rushes = new RushWork(clientName, context);
     this.#context = context;
   }
 
@@ -71,6 +83,7 @@ export class LockWork {
       } catch (error) {
         if (!(error instanceof ClerkError)) throw error;
       }
+      if (!this.#isStopped && this.#context.prng.chance(rushChance)) await this.rushes.run();
       await this.#sleep(this.#context.prng.between(0, maxHoldMs));
     }
     this.#isRunning = false;

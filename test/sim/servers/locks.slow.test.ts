@@ -26,6 +26,8 @@ describe("a lock has at most one holder under any server fault", () => {
       faults: { maxIntervalMs: 2_000, maxDurationMs: 500, minStableMs: 500, kinds: faultKinds },
       client: { ...plainClients, clients: 5, maxThinkMs: 500, storeChance: 0.1, locks: true },
     });
-    expect((await cluster.run()).locked).toBeGreaterThan(5);
+    const { locked, permits } = await cluster.run();
+    expect(locked).toBeGreaterThan(5);
+    expect(permits).toBeGreaterThan(5);
   });
 });

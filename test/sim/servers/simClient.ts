@@ -107,6 +107,7 @@ export class SimClient {
   /** Set for a member's Clerk. */
   fallback: FallbackChannel | undefined;
   readonly bursts: BurstWork;
+  readonly locks: LockWork | null;
   readonly #name: string;
   readonly #principal: UserPrincipal;
   readonly #context: ServerContext;
@@ -118,7 +119,6 @@ export class SimClient {
   /** One resolver per node known to the Clerk. Each returns the server currently at that node's address. */
   readonly #known: (() => SimServer | undefined)[] = [];
   readonly #store: StoreWork;
-  readonly #locks: LockWork | null;
   #isStopped = false;
   #starts = 0;
   /** Number of operations in flight. A probe may overlap another operation. */
@@ -165,7 +165,7 @@ export class SimClient {
     });
     this.#store = new StoreWork(this.#name, this.#clerk, prng, tuning.client.keys);
     this.bursts = new BurstWork(this.#name, this.#clerk, prng, this.#after);
-    this.#locks = tuning.client.locks ? this.#lockWork(prng.fork()) : null;
+    this.locks = tuning.client.locks ? this.#lockWork(prng.fork()) : null;
   }
 
   readonly #after = (ms: number, task: () => void): void =>
@@ -173,7 +173,13 @@ export class SimClient {
 
   #lockWork(prng: Prng): LockWork {
     const { referee, failed } = this.#context;
-    return new LockWork({ clerk: this.#clerk, prng, referee, after: this.#after, failed });
+    return new LockWork(this.#name, {
+      clerk: this.#clerk,
+      prng,
+      referee,
+      after: this.#after,
+      failed,
+    });
   }
 
   #environment(): ClerkEnvironment {
@@ -274,7 +280,7 @@ export class SimClient {
   start(): void {
     this.#isStopped = false;
     this.#runLoop(++this.#starts);
-    this.#process.run(() => this.#locks?.start());
+    this.#process.run(() => this.locks?.start());
   }
 
   /** @param start generation number, which terminates loops left over from an earlier `start`. */
@@ -318,7 +324,7 @@ export class SimClient {
 
   stop(): void {
     this.#isStopped = true;
-    this.#process.run(() => this.#locks?.stop());
+    this.#process.run(() => this.locks?.stop());
   }
 
   /** Watches all keys from now on, until `close`. */
