@@ -29,24 +29,25 @@ export function findModuleFormat(directory: string): ModuleFormat {
 export function findTsconfigWithoutJs(directory: string): string | undefined {
   const file = findNearest(directory, "tsconfig.json");
   if (file === undefined) return undefined;
-  const { outDir, noEmit, checkJs, allowJs = checkJs } = readCompilerOptions(file, file, []);
-  return outDir && !noEmit && !allowJs ? file : undefined;
+  const config = readTsconfig(file, file, []);
+  const { outDir, noEmit, checkJs, allowJs = checkJs, files, include = files ? [] : "*" } = config;
+  // An import finds only the .d.ts file, so `include` has to match the .js file.
+  const includesOnlyTs = [include]
+    .flat()
+    .every((pattern) => /\.[cm]?tsx?$/.test(pattern as string));
+  return outDir && !noEmit && (!allowJs || includesOnlyTs) ? file : undefined;
 }
 
-/** Follows `extends`. A file that can't be read counts as empty, because `tsc` reports it. */
-function readCompilerOptions(
-  name: string,
-  from: string,
-  visited: string[],
-): Record<string, unknown> {
+/** Merges a file's fields, its `compilerOptions` and its bases. A file that can't be read counts as empty, because `tsc` reports it. */
+function readTsconfig(name: string, from: string, visited: string[]): Record<string, unknown> {
   try {
     const file = createRequire(from).resolve(name);
     if (visited.includes(file)) return {};
-    const { extends: bases = [], compilerOptions } = readJson(file);
+    const { extends: bases = [], compilerOptions, ...fields } = readJson(file);
     const inherited = [bases]
       .flat()
-      .map((base) => readCompilerOptions(base as string, file, [...visited, file]));
-    return Object.assign({}, ...inherited, compilerOptions) as Record<string, unknown>;
+      .map((base) => readTsconfig(base as string, file, [...visited, file]));
+    return Object.assign({}, ...inherited, fields, compilerOptions) as Record<string, unknown>;
   } catch {
     return {};
   }

@@ -63,17 +63,16 @@ test("an unknown format is rejected", async () => {
 const config = (options: string, bases: string[] = []): string =>
   `{ "extends": ${JSON.stringify(bases)}, "compilerOptions": { ${options} } }`;
 const outDir = '"outDir": "dist"';
+const allowsJs = { "base.json": config(`${outDir}, "allowJs": true`) };
 
 test.each<[string, string, Files]>([
   ["an outDir", config(outDir), {}],
-  [
-    "allowJs false",
-    config('"allowJs": false', ["./base.json"]),
-    { "base.json": config(`${outDir}, "allowJs": true`) },
-  ],
+  ["allowJs false", config('"allowJs": false', ["./base.json"]), allowsJs],
   ["allowJs in comments", config(`// "allowJs": true,\n/*\n"allowJs": true, */ ${outDir},`), {}],
   ["comment marks in strings", config(`"paths": { "@/*": ["a//b"] }, ${outDir}, "x": "*/"`), {}],
   ["an inherited outDir", '{ "extends": "./base" }', { "base.json": config(outDir) }],
+  ["only .ts files included", `{ "extends": "./base", "include": ["src/**/*.ts"] }`, allowsJs],
+  ["a list of files", `{ "extends": "./base", "files": ["src/app.ts"] }`, allowsJs],
   ["a missing base", config(outDir, ["./missing.json"]), {}],
   ["a cycle", config(outDir, ["./tsconfig.json", "./tsconfig.json"]), {}],
 ])("a tsconfig.json with %s gets a hint", async (_, text, files) => {
@@ -84,6 +83,7 @@ test.each<[string, string, Files]>([
 
 test.each<[string, string, Files]>([
   ["allowJs", config(`${outDir}, "allowJs": true`), {}],
+  ["the stubs included", `{ "extends": "./base", "include": ["**/*.ts", "src/gen"] }`, allowsJs],
   ["checkJs", config(`${outDir}, "checkJs": true`), {}],
   ["noEmit", config(`${outDir}, "noEmit": true`), {}],
   ["an outDir in a comment", config(`// ${outDir}\n`), {}],
