@@ -66,6 +66,20 @@ test("a loop continues with the current values, and omits keys that were deleted
     expect(seen[4]!.value).toBe("new");
   }));
 
+test("a loop with a limit skips new keys in full pages, and stops at the limit", () =>
+  withStore(async (store) => {
+    const letters = await fill(store);
+    const { requests } = store.nodes[0]!;
+    const seen = await collect(store, letters.list(undefined, { limit: 4 }), async (_, at) => {
+      if (at > 0) return;
+      await Promise.all(Array.from({ length: 200 }, (_item, n) => letters.put(`c${n}`, "")));
+      store.model.maxPage = 100;
+      requests.length = 0;
+    });
+    expect(joinKeys(seen)).toBe("abcd");
+    expect(requests.length).toBeLessThan(15);
+  }));
+
 test("a list with a revision, and toArray, fail instead of mixing revisions", () =>
   withStore(async (store) => {
     const letters = await fill(store);
