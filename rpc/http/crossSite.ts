@@ -9,6 +9,9 @@ export interface SiteHeaders {
   readonly "sec-fetch-mode"?: string | undefined;
 }
 
+/** Pages without data, whose `Origin` is not checked. Browsers send it for a script, and a proxy's differs from `Host`. */
+export const staticPages = new WeakSet<object>();
+
 /**
  * Rejects cross-site requests. Without this check, any web site could use the operator's browser to reach addresses on
  * loopback or a private network. @throws HttpError

@@ -14,6 +14,7 @@ import {
   isValidOrigin,
   rejectCrossSite,
   rejectUnknownHost,
+  staticPages,
 } from "./crossSite.js";
 import { type Dialect } from "./dialect.js";
 import { DialectCall } from "./dialectCall.js";
@@ -182,7 +183,7 @@ export class HttpGateway {
     try {
       if (!this.#findAllowedOrigin(fields.origin)) {
         const site = { ...fields, host: fields[":authority"] ?? fields.host };
-        rejectCrossSite(site);
+        rejectCrossSite(staticPages.has(pages.get(path)!) ? { ...site, origin: undefined } : site);
         // Check the host name only for browsers, which send their origin with every POST. Other clients may use any
         // name. A script can GET a page without sending its origin, so pages have to check the host themselves.
         if (fields.origin !== undefined && !pages.has(path)) rejectUnknownHost(site, new Set());

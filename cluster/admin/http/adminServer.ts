@@ -1,5 +1,6 @@
 import { extname } from "node:path";
 import { GrpcServer, HttpError, HttpBody, type HttpPage } from "../../../rpc/grpc/index.js";
+import { staticPages } from "../../../rpc/http/crossSite.js";
 import { RpcProvider, type RpcProviderOptions } from "../../../rpc/rpcProvider.js";
 import { RpcError, RpcStatus } from "../../../rpc/status.js";
 import type { Address } from "../../../rpc/tcpPort.js";
@@ -32,6 +33,7 @@ const headers = {
   "Content-Security-Policy": contentSecurityPolicy,
   "Cross-Origin-Resource-Policy": "same-origin",
   "Referrer-Policy": "no-referrer",
+  "X-Accel-Buffering": "no", // Otherwise nginx holds back the event stream.
 };
 
 const anonymous = new RpcError(RpcStatus.UNAUTHENTICATED, "authentication required");
@@ -89,7 +91,9 @@ export function createAdminPages(config: AdminServerConfig): Record<string, Http
   const addAsset = config.secret === undefined ? addGuarded : add;
   for (const [name, text] of Object.entries(uiAssets)) {
     const body = new HttpBody(types[extname(name)]!, Buffer.from(text));
-    addAsset(name === "index.html" ? "/" : `/${name}`, () => body);
+    const path = name === "index.html" ? "/" : `/${name}`;
+    addAsset(path, () => body);
+    staticPages.add(pages[path]!);
   }
   return pages;
 }

@@ -200,6 +200,24 @@ it("rejects cross-origin requests and DNS rebinding", async () => {
   expect((await get("/api/overview", {}, "POST")).status).toBe(405);
 });
 
+it("exempts only the UI's files from the check of Origin", async () => {
+  // A reverse proxy replaces Host, and forwards the browser's Origin.
+  const origin = "https://ops.example";
+  for (const path of ["/", "/main.js", "/style.css"]) {
+    expect((await get(path, { origin })).status).toBe(200);
+    expect((await get(path, { origin }, "POST")).status).toBe(405);
+    expect((await get(path, { origin, "sec-fetch-site": "cross-site" })).status).toBe(403);
+  }
+  for (const path of ["/api/keys", "/api/events", "/metrics", "/livez", "/main.js/../api/keys"])
+    expect((await get(path, { origin })).status).toBe(403);
+});
+
+it("tells a reverse proxy not to buffer the event stream", async () => {
+  const events = await fetch(`http://127.0.0.1:${port}/api/events`);
+  await events.body!.cancel();
+  expect(events.headers.get("x-accel-buffering")).toBe("no");
+});
+
 // Must be the last test, because it enables access control.
 it("stops streaming to a user whose permission was revoked", async () => {
   const events = await fetch(`http://127.0.0.1:${port}/api/events`);
