@@ -555,4 +555,34 @@ describe("--through-log with a corrupt log", () => {
     expect(err + (await run(disk, ["export", directory, file])).err).not.toContain("--through-log");
     expect(disk.paths()).not.toContain(file);
   });
+
+  test("blames a corrupt identity file, not the membership", async () => {
+    const { code, err } = await salvage({ alsoIn: "identity" });
+    expect(code).toBe(65);
+    expect(err).toContain(`${directory}/identity`);
+    expect(err).not.toContain("only member");
+  });
+});
+
+describe("--through-log of a sole member whose log is compacted", () => {
+  test.each([
+    ["corrupt", `the snapshot ${directory}/snapshot-3-62 is corrupt`],
+    ["missing", "there is no snapshot"],
+  ])("names the %s snapshot as the cause", async (fault, cause) => {
+    const store = await Store.create();
+    const { disk } = store;
+    const state = { key: MemberKey.generate(), members: await store.setMembers(1) };
+    for (let at = 0; at < 60; at++) await store.put(`key${at}`, "v".repeat(300));
+    await store.snapshot();
+    await store.compact(62);
+    await store.close();
+    await writeMemberFile(disk.mount(), getMemberFilePath(directory), state);
+    const snapshot = `${directory}/snapshot-3-62`;
+    if (fault === "missing") disk.remove(snapshot);
+    else disk.edit(snapshot, (contents) => flip(contents, contents.length >> 1));
+    const { code, err } = await run(disk, ["export", directory, file, "--through-log"]);
+    expect(code).toBe(65);
+    expect(err).toContain(`can't be salvaged: its start is lost or compacted, and ${cause}`);
+    expect(err).not.toContain("only member");
+  });
 });
