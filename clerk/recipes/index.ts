@@ -11,6 +11,7 @@ export {
   Queue,
   type EnqueueOptions,
   type JobState,
+  type JobStatus,
   type QueueCounts,
 } from "./queue.js";
 export type { JobInfo } from "./queueKeys.js";
