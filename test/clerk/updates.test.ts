@@ -163,36 +163,36 @@ it("an update does not write a key back that was deleted since the previous upda
     expect(model.data).toEqual({});
   }));
 
-describe("a canceled update", () => {
-  /** Starts one update of "k" for each tail. Its read arrives after 10 ms, and its write after 30 ms. */
-  async function start(...tails: string[]) {
-    const cluster = new FakeCluster();
-    const client = cluster.client();
-    await cluster.wait(client.clerk.put("k", ""));
-    client.latencyMs = 10;
-    const controllers = tails.map(() => new AbortController());
-    const outcomes: unknown[] = tails.map(() => "pending");
-    const updates = tails.map((tail, at) =>
-      client.clerk
-        .update("k", (value) => `${value!}${tail}`, { signal: controllers[at]!.signal })
-        .then(
-          () => (outcomes[at] = "ok"),
-          ({ code, mayHaveHappened }: ClerkError) => (outcomes[at] = `${code} ${mayHaveHappened}`),
-        ),
-    );
-    const abortAfter = async (ms: number, ...positions: number[]): Promise<void> => {
-      await cluster.clock.advance(ms);
-      for (const at of positions) controllers[at]!.abort();
-      await cluster.clock.advance(0);
-    };
-    const finish = async (): Promise<string | undefined> => {
-      await cluster.wait(Promise.all(updates));
-      await cluster.clock.advance(60_000);
-      return cluster.model.data["k"];
-    };
-    return { cluster, client, controllers, outcomes, abortAfter, finish };
-  }
+/** Starts one update of "k" for each tail. Its read arrives after 10 ms, and its write after 30 ms. */
+async function start(...tails: string[]) {
+  const cluster = new FakeCluster();
+  const client = cluster.client();
+  await cluster.wait(client.clerk.put("k", ""));
+  client.latencyMs = 10;
+  const controllers = tails.map(() => new AbortController());
+  const outcomes: unknown[] = tails.map(() => "pending");
+  const updates = tails.map((tail, at) =>
+    client.clerk
+      .update("k", (value) => `${value!}${tail}`, { signal: controllers[at]!.signal })
+      .then(
+        () => (outcomes[at] = "ok"),
+        ({ code, mayHaveHappened }: ClerkError) => (outcomes[at] = `${code} ${mayHaveHappened}`),
+      ),
+  );
+  const abortAfter = async (ms: number, ...positions: number[]): Promise<void> => {
+    await cluster.clock.advance(ms);
+    for (const at of positions) controllers[at]!.abort();
+    await cluster.clock.advance(0);
+  };
+  const finish = async (): Promise<string | undefined> => {
+    await cluster.wait(Promise.all(updates));
+    await cluster.clock.advance(60_000);
+    return cluster.model.data["k"];
+  };
+  return { cluster, client, controllers, outcomes, abortAfter, finish };
+}
 
+describe("a canceled update", () => {
   it.each([0, 1, 2])("at position %i fails at once, and is never sent", async (at) => {
     const { outcomes, abortAfter, finish } = await start("0", "1", "2");
     await abortAfter(5, at);
@@ -232,7 +232,8 @@ describe("a canceled update", () => {
   it("stops the retries of its batch if it was the last one", async () => {
     const { cluster, client, outcomes, abortAfter, finish } = await start("a", "b");
     await cluster.clock.advance(15);
-    client.node.onRequest = (request) => request.fail(RpcStatus.UNAVAILABLE, "refused", false);
+    client.node.onRequest = (request) =>
+      request.fail(RpcStatus.UNAVAILABLE, "connection refused", false);
     await abortAfter(1_000, 0, 1);
     expect(outcomes).toEqual(["CANCELLED true", "CANCELLED false"]);
     const { length } = client.node.requests;

@@ -111,12 +111,11 @@ test("get finds a job that moves between its requests", () =>
     const queue = new Queue<string>(clerk, "q");
     await queue.enqueue("first", { id: "a" });
     const { onRequest } = reader.node;
-    reader.node.onRequest = async (request) => {
+    reader.node.onRequest = (request) => {
       reader.node.onRequest = onRequest;
       const reply = model.execute(request);
-      await queue.cancel("a");
-      await queue.enqueue("second", { id: "a", delayMs: 3_600_000 });
-      reply();
+      const enqueue = () => queue.enqueue("second", { id: "a", delayMs: 3_600_000 });
+      void queue.cancel("a").then(enqueue).then(reply);
     };
     const job = await new Queue(reader.clerk, "q").get("a");
     expect(job).toMatchObject({ message: "second", state: "delayed" });

@@ -1,7 +1,6 @@
 import { ClerkError, type Clerk, type Lock } from "../../../clerk/index.js";
 import type { FencedWrite } from "../../support/linearizability/revisions/exclusion.js";
 import type { Prng } from "../../support/prng.js";
-import { RushWork } from "./rushWork.js";
 
 const name = "shared";
 const maxTtlMs = 3_000;
@@ -53,14 +52,14 @@ export interface LockWorkContext {
 
 /** A client that repeatedly acquires a lock, writes under it, and releases it. In between, it starts rushes. */
 export class LockWork {
-  readonly rushes: RushWork;
+  readonly #rush: () => Promise<void>;
   readonly #context: LockWorkContext;
   #isStopped = true;
   #isRunning = false;
   #waiting = new AbortController();
 
-  constructor(clientName: string, context: LockWorkContext) {
-    this.rushes = new RushWork(clientName, context);
+  constructor(context: LockWorkContext, rush: () => Promise<void>) {
+    this.#rush = rush;
     this.#context = context;
   }
 
@@ -83,7 +82,7 @@ export class LockWork {
       } catch (error) {
         if (!(error instanceof ClerkError)) throw error;
       }
-      if (!this.#isStopped && this.#context.prng.chance(rushChance)) await this.rushes.run();
+      if (!this.#isStopped && this.#context.prng.chance(rushChance)) await this.#rush();
       await this.#sleep(this.#context.prng.between(0, maxHoldMs));
     }
     this.#isRunning = false;

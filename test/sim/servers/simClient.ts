@@ -22,6 +22,7 @@ import { ordinaryUser } from "./accessWork.js";
 import { BurstWork } from "./burstWork.js";
 import { drawLargeBytes, isLargeKey, largeValue, summarizeValue } from "./largeValues.js";
 import { LockWork } from "./lockWork.js";
+import { RushWork } from "./rushWork.js";
 import { SimChannel, type SimChannelOptions } from "./simChannel.js";
 import type { ServerContext, SimServer } from "./simServer.js";
 import { SimStream } from "./simStream.js";
@@ -107,7 +108,8 @@ export class SimClient {
   /** Set for a member's Clerk. */
   fallback: FallbackChannel | undefined;
   readonly bursts: BurstWork;
-  readonly locks: LockWork | null;
+  /** Set if the client takes locks. */
+  rushes: RushWork | undefined;
   readonly #name: string;
   readonly #principal: UserPrincipal;
   readonly #context: ServerContext;
@@ -119,6 +121,7 @@ export class SimClient {
   /** One resolver per node known to the Clerk. Each returns the server currently at that node's address. */
   readonly #known: (() => SimServer | undefined)[] = [];
   readonly #store: StoreWork;
+  readonly #locks: LockWork | null;
   #isStopped = false;
   #starts = 0;
   /** Number of operations in flight. A probe may overlap another operation. */
@@ -165,7 +168,7 @@ export class SimClient {
     });
     this.#store = new StoreWork(this.#name, this.#clerk, prng, tuning.client.keys);
     this.bursts = new BurstWork(this.#name, this.#clerk, prng, this.#after);
-    this.locks = tuning.client.locks ? this.#lockWork(prng.fork()) : null;
+    this.#locks = tuning.client.locks ? this.#lockWork(prng.fork()) : null;
   }
 
   readonly #after = (ms: number, task: () => void): void =>
@@ -173,13 +176,9 @@ export class SimClient {
 
   #lockWork(prng: Prng): LockWork {
     const { referee, failed } = this.#context;
-    return new LockWork(this.#name, {
-      clerk: this.#clerk,
-      prng,
-      referee,
-      after: this.#after,
-      failed,
-    });
+    const context = { clerk: this.#clerk, prng, referee, after: this.#after, failed };
+    const rushes = (this.rushes = new RushWork(this.#name, context));
+    return new LockWork(context, () => rushes.run());
   }
 
   #environment(): ClerkEnvironment {
@@ -280,7 +279,7 @@ export class SimClient {
   start(): void {
     this.#isStopped = false;
     this.#runLoop(++this.#starts);
-    this.#process.run(() => this.locks?.start());
+    this.#process.run(() => this.#locks?.start());
   }
 
   /** @param start generation number, which terminates loops left over from an earlier `start`. */
@@ -324,7 +323,7 @@ export class SimClient {
 
   stop(): void {
     this.#isStopped = true;
-    this.#process.run(() => this.locks?.stop());
+    this.#process.run(() => this.#locks?.stop());
   }
 
   /** Watches all keys from now on, until `close`. */
