@@ -7,7 +7,7 @@ import type { StartNodeOptions } from "../../embed/index.js";
 import { eventually } from "../support/eventually.js";
 import { Subprocess } from "../support/subprocess.js";
 import { tempDir } from "../support/tempDir.js";
-import { outputOf, runInTerminal } from "../support/terminal.js";
+import { runInTerminal } from "../support/terminal.js";
 import { planInstances, runProgram, start, startProcess } from "./instances.js";
 
 const stay = "setInterval(() => {}, 1000);";
@@ -74,7 +74,9 @@ describe.runIf(process.platform === "linux")("the leases of a process", () => {
     const holder = await hold({ dataDir });
     const login = { user: admin, password: "secret" };
     const args = ["set", admin, "--admin", "--password", "-f", dataDir];
-    await outputOf(runInTerminal(user, args, { secrets: [login.password, login.password] }));
+    const secrets = [login.password, login.password];
+    const err = admin === "root" ? "" : expect.stringMatching(/^warning: there is no user root/);
+    expect(await runInTerminal(user, args, { secrets })).toMatchObject({ code: 0, err });
     await kill(holder);
     await eventually("the cleanup", async () => listSockets(dataDir).length === 0);
     const { clerk } = await start({ dataDir, clerk: { login } });

@@ -42,6 +42,8 @@ export const losses = {
   renamed: (path: string): void => renameSync(path, `${path}.old`),
   replaced(path: string): void {
     renameSync(path, `${path}.old`);
-    copy(`${path}.old`, path);
+    // Copy elsewhere first. A node that notices the loss deletes its lock file, which would make a running `cp` fail.
+    copy(`${path}.old`, `${path}.new`);
+    renameSync(`${path}.new`, path);
   },
 };

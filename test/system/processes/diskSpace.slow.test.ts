@@ -84,7 +84,14 @@ it("deleting data frees a disk that other files have filled", async () => {
   await writeFile(getBallastPath(0), Buffer.alloc(bavail * bsize - 30_000 * KiB));
   await eventually("low disk space", async () => (await lowDisks()).length === 1);
   await getRejection("x", "1");
-  for (let i = 0; i < 100; i++) await clerk.delete(`key ${i}`);
+  // While the snapshot that frees the space is being written, less than half of the reserve may be free.
+  for (let i = 0; i < 100; i++)
+    await eventually("the delete to be accepted", () =>
+      clerk.delete(`key ${i}`).catch((error: ClerkError) => {
+        expect(error).toMatchObject({ code: "STORE_FULL", mayHaveHappened: false });
+        return false;
+      }),
+    );
   await eventually("free disk space", async () => (await lowDisks()).length === 0);
   expect(await clerk.putIfAbsent("x", "1")).toBe(true);
 });
