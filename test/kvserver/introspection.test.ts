@@ -1,6 +1,7 @@
 import { expect, it } from "vitest";
 import { Reflection_Stub } from "../../rpc/services/gen/services.js";
 import { Health_Stub, ServingStatus } from "../../rpc/services/index.js";
+import { patiently } from "../support/eventually.js";
 import { startNodes } from "../support/fixtures.js";
 
 /** The health and reflection services of a node, for load balancers and `mprpc-raft call`. */
@@ -9,7 +10,10 @@ it("a node reports its health until it stops, and exposes its schema through ref
   const cluster = await startNodes(1);
   const channel = cluster.channel(0);
   const health = new Health_Stub(channel);
-  expect(await health.Check({})).toMatchObject({ status: ServingStatus.SERVING });
+  // A new node is ready only once it has committed its member list.
+  await expect
+    .poll(() => health.Check({}), patiently)
+    .toMatchObject({ status: ServingStatus.SERVING });
   const reflection = new Reflection_Stub(channel);
   const { services } = await reflection.ListServices({});
   expect(services.map(({ name }) => name)).toEqual([

@@ -11,7 +11,12 @@ import { AccessMethods } from "../../../../proto/index.js";
 import { MprpcChannel } from "../../../../rpc/mprpcChannel.js";
 import { callUnary } from "../../../../rpc/stub.js";
 import { rawClient } from "../../../rpc/support.js";
-import { eventually, waitForDiagnosis, waitTimeoutMs } from "../../../support/eventually.js";
+import {
+  patiently,
+  eventually,
+  waitForDiagnosis,
+  waitTimeoutMs,
+} from "../../../support/eventually.js";
 import { freePorts } from "../../../support/freePorts.js";
 
 let cluster: TestCluster;
@@ -42,7 +47,7 @@ const base64 = (text: string): string => Buffer.from(text).toString("base64url")
 
 it("reports liveness and readiness", async () => {
   expect(await get("/livez")).toEqual({ status: 200, text: "ok\n" });
-  expect(await get("/readyz")).toEqual({ status: 200, text: "ok\n" });
+  await expect.poll(() => get("/readyz"), patiently).toEqual({ status: 200, text: "ok\n" });
   // A double slash arises when a path is appended to a base URL with a trailing slash.
   expect(await get("//readyz")).toEqual({ status: 200, text: "ok\n" });
   expect((await get("//")).status).not.toBe(500);
