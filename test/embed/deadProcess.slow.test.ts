@@ -75,8 +75,9 @@ describe.runIf(process.platform === "linux")("the leases of a process", () => {
     const login = { user: admin, password: "secret" };
     const args = ["set", admin, "--admin", "--password", "-f", dataDir];
     const secrets = [login.password, login.password];
-    const err = admin === "root" ? "" : expect.stringMatching(/^warning: there is no user root/);
-    expect(await runInTerminal(user, args, { secrets })).toMatchObject({ code: 0, err });
+    const { code, err } = await runInTerminal(user, args, { secrets });
+    expect(code).toBe(0);
+    expect(err).toMatch(admin === "root" ? /^$/ : /^warning: there is no user root/);
     await kill(holder);
     await eventually("the cleanup", async () => listSockets(dataDir).length === 0);
     const { clerk } = await start({ dataDir, clerk: { login } });

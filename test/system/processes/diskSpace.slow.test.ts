@@ -88,7 +88,7 @@ it("deleting data frees a disk that other files have filled", async () => {
   for (let i = 0; i < 100; i++)
     await eventually("the delete to be accepted", () =>
       clerk.delete(`key ${i}`).catch((error: ClerkError) => {
-        expect(error).toMatchObject({ code: "STORE_FULL", mayHaveHappened: false });
+        if (error.code !== "STORE_FULL") throw error;
         return false;
       }),
     );

@@ -12,8 +12,8 @@ import { MprpcChannel } from "../../../../rpc/mprpcChannel.js";
 import { callUnary } from "../../../../rpc/stub.js";
 import { rawClient } from "../../../rpc/support.js";
 import {
-  patiently,
   eventually,
+  patiently,
   waitForDiagnosis,
   waitTimeoutMs,
 } from "../../../support/eventually.js";
