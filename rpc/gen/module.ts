@@ -26,10 +26,10 @@ export function formatModule(module: Module, format: ModuleFormat): { js: string
     format === "esm" ? `export { ${variable} as ${name} };` : `exports.${name} = ${variable};`,
   );
   const types = `import type * as $ from ${JSON.stringify(module.imports["$"])};`;
+  // The types are in the .d.ts file. A project with `checkJs` would otherwise report every parameter of the .js file.
+  const directives = ["// @ts-nocheck", '"use strict";'];
   return {
-    js: [header, "// @ts-nocheck", '"use strict";', ...imports, ...module.js, ...exports, ""].join(
-      "\n",
-    ),
+    js: [header, ...directives, ...imports, ...module.js, ...exports, ""].join("\n"),
     dts: [header, types, ...module.dts, ""].join("\n"),
   };
 }
