@@ -269,3 +269,9 @@ describe.each([{}, { maxAge: hourMs }])("a request with the cookie %j", (cookie)
     expect(await sessions.getEntry("a")).toMatchObject({ version: version + 1 });
   });
 });
+
+test("a session that contains an Error is saved", async () => {
+  const store = storeOf("flash/");
+  await store.set!("a", { ...dataOf("Ada"), failures: 3, flash: [new Error("wrong password")] });
+  expect(await store.get!("a")).toMatchObject({ failures: 3, flash: [{}] });
+});
