@@ -11,10 +11,21 @@ import type { CertificateAuthority, Issued } from "./certificateAuthority.js";
 /** Lists every certificate that a CA has issued, one "ID NAME" per line, because a renewal overwrites `tls.crt`. */
 const issuedListFile = "issued.txt";
 
-export async function writeCa(directory: string, ca: CertificateAuthority): Promise<void> {
+/** First copies any existing ca.key, which may be its owner's only one. Returns a line to print about the copy, or "". */
+export async function writeCa(directory: string, ca: CertificateAuthority): Promise<string> {
   await makeDirectory(directory);
+  const notice = existsSync(join(directory, "ca.key")) ? await copyCaKey(directory) : "";
   await write(directory, "ca.key", ca.exportKey());
   await write(directory, "ca.crt", ca.ca);
+  return notice;
+}
+
+async function copyCaKey(directory: string, number = 1): Promise<string> {
+  // The extension stays, so that an ignore rule for *.key covers the copy.
+  const name = `ca.old${number}.key`;
+  if (existsSync(join(directory, name))) return copyCaKey(directory, number + 1);
+  await write(directory, name, await readFile(join(directory, "ca.key")));
+  return `Copied the previous ca.key to ${join(directory, name)}, which is as secret as ca.key\n`;
 }
 
 /**
@@ -83,6 +94,6 @@ export async function addToRevocationList(
 }
 
 /** Atomically replaces a file, which is accessible only to its owner. */
-export function write(directory: string, name: string, text: string): Promise<void> {
-  return replaceFile(nodeFs, join(directory, name), (file) => file.write(Buffer.from(text), 0));
+export function write(directory: string, name: string, data: string | Buffer): Promise<void> {
+  return replaceFile(nodeFs, join(directory, name), (file) => file.write(Buffer.from(data), 0));
 }

@@ -2,7 +2,7 @@
 
 import { execFileSync } from "node:child_process";
 import { X509Certificate } from "node:crypto";
-import { readdirSync, readFileSync, writeFileSync } from "node:fs";
+import { readdirSync, readFileSync, rmSync, statSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { describe, expect, test } from "vitest";
 import { command } from "../../cli/cert.js";
@@ -40,6 +40,36 @@ describe.skipIf(!hasOpenssl)("an existing CA", () => {
     expect(readdirSync(directory).sort()).toEqual(["ca.crt", "ca.key", "nodes.conf"]);
     await outputOf(cert("init", directory, "--only-newest"));
     await outputOf(cert("init", directory, "--add"));
+    await outputOf(cert("client", directory, "ada"));
+  });
+
+  test("keeps a private copy of each key that is replaced", async () => {
+    const directory = createCa("genrsa 2048");
+    const copies = new Map<string, Buffer>();
+    const replace = async (...flags: string[]): Promise<void> => {
+      const key = readFileSync(join(directory, "ca.key"));
+      const out = await outputOf(cert("init", directory, ...flags));
+      expect(out).toContain("as secret as ca.key");
+      copies.set(/ca\.key to (\S+),/.exec(out)![1]!, key);
+    };
+    await replace("--add");
+    await replace("--add");
+    for (const flags of [[], ["-f", join(directory, "nodes.conf")]]) {
+      rmSync(join(directory, "ca.crt"));
+      // A key in DER format is not text.
+      writeFileSync(join(directory, "ca.key"), Uint8Array.of(0x30, 0x82, 0xff));
+      await replace(...flags);
+    }
+    expect(copies.size).toBe(4);
+    for (const [file, key] of copies)
+      expect([readFileSync(file), statSync(file).mode & 0o777]).toEqual([key, 0o600]);
+  });
+
+  test("can be rotated without its key", async () => {
+    const directory = createCa("genrsa 2048");
+    rmSync(join(directory, "ca.key"));
+    expect(await outputOf(cert("init", directory, "--add"))).not.toContain("Copied");
+    expect(readdirSync(directory).sort()).toEqual(["ca.crt", "ca.key", "nodes.conf"]);
     await outputOf(cert("client", directory, "ada"));
   });
 
