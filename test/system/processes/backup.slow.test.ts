@@ -99,6 +99,23 @@ test("a Clerk gives up its lock when it reaches the restored cluster, long befor
   expect((await cluster.clerk().lock("job")).token).toBeGreaterThan(lock.token);
 });
 
+test("a loop over a list fails when it reaches the restored cluster", async () => {
+  const cluster = await startProcesses(1);
+  const clerk = cluster.clerk();
+  // Each of these values fills a page.
+  for (const key of "abcde") await clerk.put(key, "x".repeat(400_000));
+  const entries = clerk.list();
+  await entries.next();
+  const backup = await backupOf(cluster, 0);
+  await rm(cluster.nodeDir(0), { recursive: true });
+  await restoreTo(cluster, backup);
+  cluster.start(0);
+  await expect(Readable.from(entries).toArray()).rejects.toMatchObject({
+    code: "COMPACTED",
+    message: expect.stringContaining("restored from a backup"),
+  });
+});
+
 test("a restored cluster keeps its users and still requires authentication", async () => {
   const login = { user: "root", password: "long and secret" };
   const old = await startProcesses(1);
