@@ -24,6 +24,37 @@ test.each([
   expect(countKeys()).toBe(permits);
 });
 
+test("the writes of a burst depend on the permits of each lock, and not on the callers", async () => {
+  const { clerk } = cluster.client();
+  const tryLock = (at: number) => clerk.namespace(`${at % 2}/`).tryLock("x", { permits: 3 });
+  for (let round = 0; round < 2; round++) {
+    const { revision } = cluster.model.store;
+    const calls = Array.from({ length: 200 }, (_, at) => tryLock(at));
+    const locks = (await cluster.wait(Promise.all(calls))).filter((lock) => lock !== undefined);
+    expect([locks.length, countKeys()]).toEqual([6, 6]);
+    // One join too many is sent for each lock, because the first holder needs none. It then leaves again.
+    expect(cluster.model.store.revision - revision).toBeLessThanOrEqual(10);
+    await cluster.wait(Promise.all(locks.map((lock) => lock.release())));
+  }
+});
+
+test("joins that have failed don't count against later callers", async () => {
+  const { clerk, node } = cluster.client();
+  await cluster.wait(clerk.lock("x", { permits: 2 }));
+  const { onRequest } = node;
+  for (let round = 0; round < 2; round++) {
+    const controller = new AbortController();
+    node.onRequest = (request) => {
+      onRequest!(request);
+      if (request.write?.compares.length === 0) controller.abort();
+    };
+    const result = clerk.tryLock("x", { permits: 2, signal: controller.signal });
+    expect(await cluster.wait(getFailure(result))).toMatchObject({ code: "CANCELLED" });
+    await cluster.clock.advance(100);
+  }
+  expect(await cluster.wait(clerk.tryLock("x", { permits: 2 }))).toBeDefined();
+});
+
 test("callers that arrive faster than one per round trip all get one of the free permits", async () => {
   const client = cluster.client();
   client.latencyMs = 10;
