@@ -1,4 +1,9 @@
-import { ClerkError, invalidArgument, type ClerkErrorCode } from "../../clerk/clerkError.js";
+import {
+  ClerkError,
+  describeBusyLoop,
+  invalidArgument,
+  type ClerkErrorCode,
+} from "../../clerk/clerkError.js";
 import { json, type ValueCodec } from "../../clerk/codecs.js";
 import { listenToAbort, stopListeningToAbort } from "../../lib/abortListeners.js";
 import { backoffMs } from "../../lib/backoff.js";
@@ -214,9 +219,17 @@ export class ReplicatedMachine<Command, Result> implements ReplicaCalls<Command,
     if (this.#calls.size >= maxPendingCalls || this.#pendingBytes > maxPendingBytes)
       throw new ClerkError("OVERLOADED", "too many pending calls: wait for earlier ones");
     const id = ++this.#lastId;
+    const busyBeforeMs = this.#environment.busyMs?.() ?? 0;
     const expire = (): void => {
       const why = "no leader or quorum is reachable, or the state machine is behind";
-      this.#fail(id, "TIMEOUT", `${method} timed out after ${timeoutMs} ms: ${why}`);
+      const hint = describeBusyLoop((this.#environment.busyMs?.() ?? 0) - busyBeforeMs, timeoutMs);
+      this.#fail(
+        id,
+        "TIMEOUT",
+        `${method} timed out after ${timeoutMs} ms: ${why}`,
+        undefined,
+        hint,
+      );
     };
     return new Promise((resolve, reject) => {
       // If the event loop was blocked, the result may have arrived but still be unread when the timer fires.
@@ -289,13 +302,13 @@ export class ReplicatedMachine<Command, Result> implements ReplicaCalls<Command,
     return call;
   }
 
-  #fail(id: number, code: ClerkErrorCode, text: string, cause?: unknown): void {
+  #fail(id: number, code: ClerkErrorCode, text: string, cause?: unknown, hint = ""): void {
     const call = this.#take(id);
     if (call === undefined) return;
     call.attempt?.startCancel();
     const mayHaveHappened = call.command !== null && call.attempt !== undefined;
     const explanation = mayHaveHappened ? `${text}; the command may take effect` : text;
-    call.reject(new ClerkError(code, explanation, { mayHaveHappened, cause }));
+    call.reject(new ClerkError(code, explanation + hint, { mayHaveHappened, cause }));
   }
 }
 

@@ -102,6 +102,14 @@ describe("propose", () => {
     expect((await read(follower)).items).toEqual(["first", "delayed"]);
   });
 
+  test("names a blocked event loop when it times out", async () => {
+    const { cluster, follower } = await startJournals();
+    cluster.cutOff(follower);
+    const proposed = cluster.replica(follower).propose("x", { timeoutMs: 200 });
+    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 300);
+    await expect(proposed).rejects.toThrow(/event loop was busy or blocked during the call$/);
+  });
+
   test("does not reach the leader from a partitioned follower", async () => {
     const { cluster, leader, follower, read } = await startJournals();
     // Until a replica has applied an entry, it accepts no proposal, so the outcome would be certain.

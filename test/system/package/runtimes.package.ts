@@ -34,6 +34,16 @@ describe.each([
     const command = [runtime, ...flags, "lifecycle.mjs", ...(await createArguments())];
     expect(await runQuietly(command, dir)).toBe(lifecycleOutput);
   });
+
+  test.runIf(hasTool(runtime))(
+    "a timeout blames the event loop only if it was blocked",
+    async () => {
+      // Bun and Deno don't measure the utilization of their event loops.
+      expect(await runQuietly([runtime, ...flags, "timeouts.mjs"], dir)).toBe(
+        `TIMEOUT ${runtime.startsWith("node")}\nTIMEOUT false\n`,
+      );
+    },
+  );
 });
 
 describe.each(["cjs", "esm"] as const)("in an esbuild bundle (%s)", (format) => {
