@@ -9,7 +9,7 @@ port = int(sys.argv[2]) if len(sys.argv) > 2 else 7788
 host = sys.argv[3] if len(sys.argv) > 3 else "127.0.1.1"
 
 with Client(host, port) as client:
-    reply = client.call("FiendServiceRpc", "GetFriendsList", field(1, user), timeout_ms=2000)
+    reply = client.call("fixbug.FiendServiceRpc", "GetFriendsList", field(1, user), timeout_ms=2000)
 response = fields(reply.message)
 result = fields(first(response, 1, b""))
 if first(result, 1) != 0:

@@ -4,7 +4,7 @@ It uses one connection and one thread. Messages are bytes: `field` and `fields` 
 ones. If you have a protobuf library, use its SerializeToString and FromString instead.
 
     with Client("127.0.1.1", 7788) as client:
-        reply = client.call("Health", "Check", field(1, b"shop"), timeout_ms=1000)
+        reply = client.call("grpc.health.v1.Health", "Check", field(1, b"shop"), timeout_ms=1000)
         print(fields(reply.message))
 """
 
@@ -129,7 +129,7 @@ class Client:
         self._socket.close()
 
     def call(self, service, method, message=b"", **options):
-        """Performs a unary call. Options: timeout_ms, metadata."""
+        """Performs a unary call. `service` includes the package. Options: timeout_ms, metadata."""
         return self.result(self.start(service, method, message, **options))
 
     def start(self, service, method, message=b"", timeout_ms=0, metadata=(), credit=0):
@@ -202,12 +202,13 @@ class Client:
         return self._last_id
 
     def _send(self, service, method, message, call_id, timeout_ms, metadata, flags=0, credit=0):
-        header = field(1, service.encode()) + field(2, method.encode()) + field(3, len(message))
+        package, _, name = service.rpartition(".")
+        header = field(1, name.encode()) + field(2, method.encode()) + field(3, len(message))
         header += field(4, call_id) + field(5, timeout_ms)
         for key, value in metadata:
             entry = field(1, key.encode()) + field(2, value)
             header += varint(6 << 3 | 2) + varint(len(entry)) + entry
-        header += field(7, flags) + field(8, credit)
+        header += field(7, flags) + field(8, credit) + field(9, package.encode())
         self._socket.sendall(varint(len(header)) + header + message)
 
     def _send_control(self, call_id, flags, credit=0):

@@ -49,6 +49,7 @@ class Name implements Principal {
 const showPass: MethodDescriptor = {
   ...(kvServerRpcMethods.Get as MethodDescriptor),
   serviceName: "door",
+  serviceFullName: "door",
   name: "ShowPass",
 };
 

@@ -70,6 +70,7 @@ describe.runIf(hasTool("python3"))("a Python client", () => {
       many: true,
       large: 1_000_000,
       detail: ["FAILED_PRECONDITION", "gone", [["shop.v1.Gone", "0807"]], false],
+      otherPackage: "unknown service other.Feed; available: test.Feed",
       unknown: "UNIMPLEMENTED",
       deadline: "DEADLINE_EXCEEDED",
       stream: Array.from({ length: 50 }, (_, n) => `message ${n}`),

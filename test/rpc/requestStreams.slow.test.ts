@@ -112,7 +112,7 @@ describe("a request stream", () => {
       },
       callMethod: upload.callMethod.bind(upload),
     });
-    const method = { ...joinMethod, serviceName: "Old" };
+    const method = { ...joinMethod, serviceName: "Old", serviceFullName: "Old" };
     const asStream = callUnary<unknown, unknown>(
       channel,
       method,
