@@ -5,10 +5,11 @@ import { Readable } from "node:stream";
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
 import type { Clerk } from "../../clerk/index.js";
 import { command } from "../../cli/kv.js";
+import { planInstances, secret, start } from "../embed/instances.js";
 import { eventually } from "../support/eventually.js";
 import { InProcessCluster } from "../support/inProcessCluster.js";
 import { mprpcScript } from "../support/processCluster.js";
-import { Subprocess } from "../support/subprocess.js";
+import { execute, Subprocess } from "../support/subprocess.js";
 import { shareTempDir } from "../support/tempDir.js";
 import { outputOf, runInTerminal, type CommandResult } from "../support/terminal.js";
 
@@ -396,5 +397,41 @@ describe("lock, elect and lease", () => {
     expect(await running.exitCode).toBe(0);
     expect(running).toMatchObject({ out: "1", err: "" });
     expect(await clerk.get("leased")).toBeUndefined();
+  });
+});
+
+describe("del with an empty prefix", () => {
+  it.each([[[]], [["--namespace", ""]], [["--hex"]]])("deletes nothing, with %j", async (flags) => {
+    await clerk.put("kept", "1");
+    const { code, out, err } = await kv(["del", "", "--prefix", ...flags]);
+    expect([code, out, await clerk.get("kept")]).toEqual([2, "", "1"]);
+    expect(err).toContain(`kv txn --file ${cluster.nodesFile}\n`);
+  });
+
+  it("clears a namespace", async () => {
+    await clerk.put("cleared/a", "1");
+    expect((await kv(["del", "", "--prefix", "--namespace", "cleared/"])).out).toBe("1\n");
+  });
+
+  it("prints a command that clears the same store when pasted", async () => {
+    const [options] = await planInstances(1);
+    const node = await start(options!);
+    await Promise.all([node.clerk.put("a", "1"), clerk.put("kept", "1")]);
+    const secretFile = path.join(directory, "Ada's secret");
+    await writeFile(secretFile, secret, { mode: 0o600 });
+    const { err } = await kv([
+      "del",
+      "",
+      "--prefix",
+      "-f",
+      options!.address,
+      "--secret-file",
+      secretFile,
+    ]);
+    const npx = `npx() { shift; "${process.execPath}" "${mprpcScript}" "$@"; }`;
+    await execute("sh", ["-c", `${npx}; ${err.split("\n")[1]}`], {
+      env: { ...process.env, ...env },
+    });
+    expect([await node.clerk.count(), await clerk.get("kept")]).toEqual([0, "1"]);
   });
 });
