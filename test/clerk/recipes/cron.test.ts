@@ -7,14 +7,8 @@ import {
   type CronTick,
 } from "../../../clerk/recipes/index.js";
 import { eventually } from "../../support/eventually.js";
-import {
-  collectErrors,
-  connectFragile,
-  fillStore,
-  ManualClock,
-  smallQuota,
-  startCluster,
-} from "./support.js";
+import { ManualClock } from "../../support/manualClock.js";
+import { collectErrors, connectFragile, fillStore, smallQuota, startCluster } from "./support.js";
 
 const [minute, hour] = [60_000, 3_600_000];
 

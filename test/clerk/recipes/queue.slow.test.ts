@@ -10,10 +10,11 @@ import { cron, listQueues, Queue, type Job } from "../../../clerk/recipes/index.
 import { startNode } from "../../../embed/index.js";
 import { OperationKind, type KvReply } from "../../../proto/keyValue.js";
 import { eventually } from "../../support/eventually.js";
+import { ManualClock } from "../../support/manualClock.js";
 import { mprpcScript } from "../../support/processCluster.js";
 import { execute } from "../../support/subprocess.js";
 import { tempDir } from "../../support/tempDir.js";
-import { collectErrors, connectFragile, ManualClock, startCluster } from "./support.js";
+import { collectErrors, connectFragile, startCluster } from "./support.js";
 
 async function waitForCounts(queue: Pick<Queue, "counts">, expected: object = {}): Promise<void> {
   const wanted = Object.entries({ waiting: 0, delayed: 0, active: 0, dead: 0, ...expected });

@@ -1,8 +1,9 @@
 import { expect, test } from "vitest";
 import { Queue, UnrecoverableError, type JobInfo } from "../../../clerk/recipes/index.js";
 import { eventually } from "../../support/eventually.js";
+import { ManualClock } from "../../support/manualClock.js";
 import { withStore } from "../fakeCluster.js";
-import { ManualClock, startCluster } from "./support.js";
+import { startCluster } from "./support.js";
 
 test("jobs are deduplicated, replaced, canceled and run, and leave no keys behind", async () => {
   const clerk = (await startCluster()).clerk();

@@ -7,6 +7,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { Clerk } from "../../../clerk/index.js";
 import { command as backup } from "../../../cli/backup.js";
 import { command as data } from "../../../cli/data.js";
+import { command as gen } from "../../../cli/gen.js";
 import { writeJoined } from "../../../cluster/identity/joinedFile.js";
 import { startNode, startReplica } from "../../../embed/index.js";
 import {
@@ -30,6 +31,7 @@ import { eventually } from "../../support/eventually.js";
 import { InProcessCluster } from "../../support/inProcessCluster.js";
 import { outputOf, runInTerminal } from "../../support/terminal.js";
 import { Recorder, writeCapture } from "./capture.js";
+import { writeClerkData } from "./clerkData.js";
 import {
   alice,
   callAsRoot,
@@ -338,6 +340,22 @@ async function writeClientCapture(): Promise<void> {
   await cluster.close();
 }
 
+async function writeClerkDirectory(): Promise<void> {
+  const dataDir = createDirectory();
+  const cluster = await InProcessCluster.start(1, smallFiles, {
+    dataDir,
+    ports: ports.slice(0, 1),
+  });
+  await writeClerkData((clock) => cluster.clerk({ ...patient, clock }));
+  await cluster.stop(0);
+  save(path.join(dataDir, "node0"), "clerk/node0");
+}
+
+async function writeStubs(int64: string): Promise<void> {
+  const flags = ["--format", "esm", "--int64", int64, "--out", path.join(output, "stubs", int64)];
+  await outputOf(runInTerminal(gen, [...flags, "test/system/formats/stubs.proto"]));
+}
+
 const expected: Expected = {
   ...(await writeCluster()),
   ...(await writeCppMode()),
@@ -345,6 +363,8 @@ const expected: Expected = {
   ...(await writeReplica()),
 };
 await writeClientCapture();
+await writeClerkDirectory();
+for (const int64 of ["number", "bigint"]) await writeStubs(int64);
 writeFileSync(path.join(output, "expected.json"), `${JSON.stringify(expected, null, 1)}\n`);
 // The owner file describes a running process, and names this machine.
 cpSync(output, destination, {
