@@ -5,6 +5,14 @@ const layer = "clerk";
 /** Clerk sessions and retries. */
 export const clerkMutants: readonly Mutant[] = [
   {
+    name: "a list continues after a restore",
+    breaks: "a loop over a list mixes two histories, and ends normally",
+    layer,
+    file: "clerk/list.ts",
+    from: "if (!this.history?.length || ",
+    to: "if (true || ",
+  },
+  {
     name: "session opened twice under one id",
     breaks: "a late OpenSession restores an expired session without its results",
     layer,
