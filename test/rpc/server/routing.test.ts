@@ -82,3 +82,9 @@ test.each([
   socket.destroy();
   expect([executed, hasReply]).toEqual([expected, expected.length > 0]);
 });
+
+test("a package inside of service_name is reported as an unknown service, not an unknown method", async () => {
+  const { channel } = await offer(["v1.Pay"]);
+  const method = { ...getMethods("Pay")[0]!, serviceName: "v1.Pay" };
+  await expect(call(channel, method)).rejects.toThrow(/^unknown service v1.Pay$/);
+});

@@ -30,7 +30,8 @@ test("lists all services, including itself and those that were added later", asy
 test.each(["kvServerRpc", "raftKVRpcProctoc.kvServerRpc"])(
   "returns the schema of %s",
   async (name) => {
-    const { file_descriptor_set } = await (await start()).GetSchema({ service: name });
+    const { file_descriptor_set, ...names } = await (await start()).GetSchema({ service: name });
+    expect(names).toEqual({ name: "kvServerRpc", full_name: "raftKVRpcProctoc.kvServerRpc" });
     const { file } = descriptor.FileDescriptorSet.decode(file_descriptor_set);
     const root = protobuf.Root.fromDescriptor({ file }, { keepCase: true });
     const service = root
