@@ -3,6 +3,8 @@
 import { expect, test } from "vitest";
 import type { Clerk } from "../../clerk/index.js";
 import { RpcStatus } from "../../rpc/status.js";
+import { rawServer } from "../rpc/support.js";
+import { execute } from "../support/subprocess.js";
 import { getFailure, openedHarness, whileTimePasses } from "./harness.js";
 
 const hint = /; this process's event loop was busy or blocked during the call$/;
@@ -40,4 +42,13 @@ test("a timeout so short that the call's own work can fill it gets no hint", asy
   const { code, message } = await fail(1, (clerk) => clerk.get("a", { timeoutMs: 5 }));
   expect(code).toBe("TIMEOUT");
   expect(message).not.toMatch(hint);
+});
+
+test("a CommonJS program that blocks before its event loop has started gets the hint", async () => {
+  const { port } = await rawServer(() => {});
+  const program = `const { Clerk } = require("mprpc-raft/clerk");
+    const clerk = new Clerk("127.0.0.1:${port}");
+    clerk.get("a", { timeoutMs: 200 }).catch(({ message }) => process.stdout.write(message)).then(() => clerk.close());
+    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 300);`;
+  expect((await execute(process.execPath, ["--eval", program])).stdout).toMatch(hint);
 });
