@@ -12,13 +12,17 @@ const quickStart = `import { startNode } from "mprpc-raft";
   const { clerk } = await startNode({ dataDir: "data" });
   console.log(await clerk.add("runs", 1));`;
 
-async function install(cwd: string, { dependencies = {}, overrides = {} }): Promise<void> {
+async function install(
+  cwd: string,
+  { dependencies = {}, overrides = {} },
+  command = ["install"],
+): Promise<void> {
   const manifest = {
     dependencies: { ...dependencies, "mprpc-raft": `file:${installed.tarball}` },
     overrides,
   };
   writeFileSync(path.join(cwd, "package.json"), JSON.stringify(manifest));
-  await execute("npm", ["install", "--no-audit", "--no-fund", "--prefer-offline"], { cwd });
+  await execute("npm", [...command, "--no-audit", "--no-fund", "--prefer-offline"], { cwd });
 }
 
 const run = (cwd: string, program: string, ...flags: string[]) =>
@@ -44,7 +48,7 @@ test.each(["7.5.4", "8.8.0"])(
 
     const guide = readFileSync("docs/guides/troubleshooting.md", "utf8");
     const { overrides } = JSON.parse(/```json\n([^`]*"overrides"[^`]*)```/.exec(guide)![1]!);
-    await install(cwd, { overrides: { ...overrides, protobufjs } });
+    await install(cwd, { overrides: { ...overrides, protobufjs } }, ["update", "protobufjs"]);
     expect(await run(cwd, quickStart)).toBe("1\n");
   },
 );
