@@ -129,6 +129,7 @@ const suites: Readonly<Record<Layer, Readonly<Record<SuiteName, readonly string[
       "test/rpc/server/drain.test.ts",
       "test/rpc/server/handlerFaults.test.ts",
       "test/rpc/server/reusedReplies.slow.test.ts",
+      "test/rpc/server/routing.test.ts",
       "test/rpc/lifecycle.test.ts",
       "test/rpc/limits.slow.test.ts",
       "test/rpc/requestStreams.slow.test.ts",
