@@ -4,6 +4,7 @@ import path from "node:path";
 import { Readable } from "node:stream";
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
 import type { Clerk } from "../../clerk/index.js";
+import { command as cert } from "../../cli/cert.js";
 import { command } from "../../cli/kv.js";
 import { planInstances, secret, start } from "../embed/instances.js";
 import { eventually } from "../support/eventually.js";
@@ -406,6 +407,23 @@ describe("del with an empty prefix", () => {
     const { code, out, err } = await kv(["del", "", "--prefix", ...flags]);
     expect([code, out, await clerk.get("kept")]).toEqual([2, "", "1"]);
     expect(err).toContain(`kv txn --file ${cluster.nodesFile}\n`);
+  });
+
+  it("keeps the timeout, and the credentials of variables that were set for one command", async () => {
+    const KV_LOGIN = path.join(directory, "bob.login");
+    await writeFile(KV_LOGIN, "user=bob\npassword=hunter2\n", { mode: 0o600 });
+    const KV_CERTS = path.join(directory, "certs", "root");
+    await outputOf(runInTerminal(cert, ["init", path.dirname(KV_CERTS), "-f", cluster.nodesFile]));
+    const args = ["del", "", "--prefix", "--timeout", "90000"];
+    const { err } = await runInTerminal(command, args, { env: { ...env, KV_CERTS, KV_LOGIN } });
+    expect(err).toContain(` --certs ${KV_CERTS} --login ${KV_LOGIN} --timeout 90000\n`);
+  });
+
+  it("asks for the variables that it must not print", async () => {
+    const variables = { ...env, KV_SECRET: secret, KV_USER: "bob", KV_PASSWORD: "hunter2" };
+    const { err } = await runInTerminal(command, ["del", "", "--prefix"], { env: variables });
+    expect(err).toContain("with the same environment variables");
+    expect([err.includes(secret), err.includes("hunter2")]).toEqual([false, false]);
   });
 
   it("clears a namespace", async () => {
