@@ -151,4 +151,6 @@ test("the Clerk of a clone does not move to the original cluster", async () => {
   await whenReady(originals);
   await expect(clone.clerk.put("k", "staging", briefly)).rejects.toThrow("the put");
   expect(await originals[0]!.clerk.get("k")).toBeUndefined();
+  // The cleanup kills the owner first, so the clone may take over, find the original, and fail with SPLIT_BRAIN.
+  clone.on("error", () => {});
 });
