@@ -128,6 +128,11 @@ describe("an invalid command line", () => {
     expect(launched.err).toContain("in use");
     first.child.kill("SIGTERM");
     expect(await first.exitCode).toBe(0);
+
+    // The failed start has left a directory, but no data.
+    const retried = run(mainScript, ...args, "--data-dir", "other");
+    await eventually("the node to serve", async () => retried.out.includes("is serving"));
+    expect(retried.out).toContain(`node 0 is new: it has no data in ${path.join(dir, "other")}`);
   });
 
   it("supports --help and --version", async () => {

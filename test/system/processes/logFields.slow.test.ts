@@ -35,6 +35,7 @@ test("the log field `node` is always the writer, and no line repeats a field", a
 test("a node logs where its data is, and whether it starts without any", async () => {
   const cluster = await startProcesses(1);
   await cluster.logs(0, `node 0 is new: it has no data in ${cluster.dataDir}`);
+  await cluster.client.put("x", "1");
   await cluster.stop(0);
   const restarted = cluster.start(0);
   await cluster.logs(0, `"dataDir":"${cluster.dataDir}"`);
