@@ -1,6 +1,6 @@
 /** Installs the package into projects that have dependencies, overrides and flags of their own. */
 
-import { readFileSync, writeFileSync } from "node:fs";
+import { writeFileSync } from "node:fs";
 import path from "node:path";
 import { expect, test } from "vitest";
 import { execute } from "../../support/subprocess.js";
@@ -46,7 +46,9 @@ test.each(["7.5.4", "8.8.0"])(
     for (const entry of ["", "/clerk", "/rpc", "/grpc", "/kvserver", "/testing"])
       await expect(run(cwd, `import "mprpc-raft${entry}";`)).rejects.toThrow("exempt mprpc-raft");
 
-    const guide = readFileSync("docs/guides/troubleshooting.md", "utf8");
+    const error = await run(cwd, 'await import("mprpc-raft").catch((e) => console.log(e.message))');
+    const docs = /"npx mprpc-raft (.*)"/.exec(error)![1]!.split(" ");
+    const guide = await runQuietly([path.join(cwd, "node_modules/.bin/mprpc-raft"), ...docs], cwd);
     const { overrides } = JSON.parse(/```json\n([^`]*"overrides"[^`]*)```/.exec(guide)![1]!);
     await install(cwd, { overrides: { ...overrides, protobufjs } }, ["update", "protobufjs"]);
     expect(await run(cwd, quickStart)).toBe("1\n");
