@@ -2,6 +2,7 @@ import { noFields, type MetadataFields } from "../metadata.js";
 import type { MprpcController } from "../mprpcController.js";
 import type { RpcError } from "../status.js";
 import type { StreamSender } from "../streams/streamSender.js";
+import { takeReply } from "../stub.js";
 import type { IncomingRequests } from "./decodeRequest.js";
 import type { DeferredReply } from "./deferredReply.js";
 import type { RegisteredMethod } from "./methodTable.js";
@@ -112,7 +113,7 @@ export class ServerCall {
   readonly done = (response: unknown): void => {
     const owner = this.#owner;
     this.#owner = null;
-    owner?.onDone(this, response);
+    owner?.onDone(this, takeReply(response, this.controller));
   };
 }
 
