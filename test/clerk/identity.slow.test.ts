@@ -5,7 +5,7 @@ import { describe, expect, it } from "vitest";
 import { Clerk, type ClerkSettings } from "../../clerk/index.js";
 import { CertificateAuthority } from "../../cli/cert/certificateAuthority.js";
 import { writeIdentity } from "../../cli/cert/identityDirectory.js";
-import { formatConfigFile } from "../../config/mprpcConfig.js";
+import { formatConfigFile, MprpcConfig } from "../../config/mprpcConfig.js";
 import { createClusterId } from "../../lib/clusterId.js";
 import { ClusterDescriptor, type mprpc } from "../../proto/index.js";
 import type { RpcService } from "../../rpc/service.js";
@@ -188,6 +188,20 @@ describe("a Clerk that knows its cluster", () => {
     expect(failure.message).toMatch(new RegExp(`${restored}.*clusterId=${ours}`));
     await closeAfterTest(new Clerk(file, { clusterId: restored })).put("x", "1");
     expect(() => new Clerk(file, { clusterId: "12" })).toThrow(/32 hexadecimal digits/);
+  });
+
+  it("honors the ID that a loaded config pins, unless the option overrides it", async () => {
+    const [port] = (await freePorts(1)) as [number];
+    await serve(port, { cluster_id: restored, generation: 2 });
+    const put = (line: string, settings?: ClerkSettings) => {
+      const text = `${formatConfigFile([{ host: "127.0.0.1", port }])}${line}`;
+      const config = MprpcConfig.parse(text, "nodes.conf");
+      return closeAfterTest(new Clerk(config, settings)).put("x", "1");
+    };
+    expect(await getFailure(put(`clusterId=${ours}`))).toMatchObject({ code: "WRONG_CLUSTER" });
+    await put(`clusterId=${restored}`);
+    await put("");
+    await put(`clusterId=${ours}`, { clusterId: restored });
   });
 
   it("retries when a node is too overloaded for the check", async () => {
