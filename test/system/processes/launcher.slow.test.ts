@@ -5,6 +5,8 @@ import { describe, expect, onTestFinished, test } from "vitest";
 import { Clerk } from "../../../clerk/index.js";
 import { command as cert } from "../../../cli/cert.js";
 import { writeConfigWithFreePorts } from "../../../cli/server/serverCommand.js";
+import { formatConfigFile } from "../../../config/mprpcConfig.js";
+import { formatAddress } from "../../../lib/address.js";
 import { isRunning } from "../../../lib/platform.js";
 import { eventually, waitTimeoutMs } from "../../support/eventually.js";
 import { freePorts } from "../../support/freePorts.js";
@@ -107,6 +109,33 @@ describe("a launched cluster", () => {
       );
     },
   );
+
+  test("names a node that was added to the config file, and its advice makes the node join", async () => {
+    const [first, second] = (await freePorts(2)).map((port) => ({ host: "127.0.0.1", port }));
+    const launched = await launchTwo(undefined, async (dir) => {
+      const file = path.join(dir, "nodes.conf");
+      await writeFile(file, formatConfigFile([first!]));
+      const single = new Subprocess([mainScript, "-f", file, "--data-dir", path.join(dir, "data")]);
+      await single.prints("Ctrl-C");
+      single.child.kill("SIGTERM");
+      await single.result();
+      await writeFile(file, formatConfigFile([first!, second!]));
+      return [];
+    });
+    const report = /^Node 1 has not joined the cluster: .*"npx mprpc-raft server (--join .*)"/m;
+    const flags = await eventually(
+      "the report",
+      async () => report.exec(launched.getOutput())?.[1],
+    );
+    process.kill(launched.nodePids[1]!, "SIGTERM");
+    await eventually("node 1 to exit", async () => !isRunning(launched.nodePids[1]!));
+    const args = flags
+      .replace("MEMBER:PORT", formatAddress(first!))
+      .replace("HOST:PORT", formatAddress(second!))
+      .replace("EMPTY_DIR", tempDir());
+    await new Subprocess([mainScript, ...args.split(" ")]).prints("this node can now vote");
+    expect(launched.getOutput().match(/has not joined/g)).toHaveLength(1);
+  });
 
   test("names the setting that disables the admin UI", async () => {
     const launched = await launchTwo(undefined, async () => ["-n", "2", "--set", "adminPort=0"]);
