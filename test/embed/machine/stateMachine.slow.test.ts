@@ -2,7 +2,7 @@ import { once } from "node:events";
 import { PassThrough, type Readable } from "node:stream";
 import { buffer, json } from "node:stream/consumers";
 import { setTimeout as sleep } from "node:timers/promises";
-import { describe, expect, onTestFinished, test } from "vitest";
+import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { bytes } from "../../../clerk/index.js";
 import { type StateMachine, CommandRejectedError } from "../../../embed/machine/stateMachine.js";
 import { startTestCluster, type TestReplicaClusterOptions } from "../../../embed/testing/index.js";
@@ -60,6 +60,18 @@ describe("propose", () => {
       expect(await cluster.replica(id).propose(`from ${id}`)).toBe(id + 1);
       for (const other of ids) expect((await read(other)).items).toHaveLength(id + 1);
     }
+  });
+
+  test("applies the commands of all nodes although the application has stubbed Math.random", async () => {
+    const stub = vi.spyOn(Math, "random").mockReturnValue(0.5);
+    onTestFinished(() => stub.mockRestore());
+    const { cluster, read } = await startJournals();
+    const commands = ids.flatMap((id) => [1, 2, 3].map((n) => ({ id, item: `${id}.${n}` })));
+    const lengths = await Promise.all(
+      commands.map(({ id, item }) => cluster.replica(id).propose(item)),
+    );
+    const { items } = await read(0);
+    expect(lengths.map((length) => items[length - 1])).toEqual(commands.map(({ item }) => item));
   });
 
   test("applies a burst exactly once while the leader crashes", async () => {
