@@ -68,6 +68,7 @@ const tasks = [
         initial: true,
         signal: leader.signal,
       })) {
+        // `ok` needs no check: if the fence rejects the write, the signal ends this loop, and a new leader takes over.
         const record = clerk.transaction().holding(leader);
         await record.put(`event/${leader.token}/${revision}`, type, { ttlMs: 86_400_000 }).commit();
       }

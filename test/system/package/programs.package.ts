@@ -163,6 +163,33 @@ it.each(["state-machines", "recipes", "patterns"])(
   },
 );
 
+it.each([
+  ["ends first", ""],
+  ["ends last", 'while (!(await previews.has("doc"))) await sleep(10);'],
+])("the guide's debounce keeps an event that arrives during a job, which %s", async (_, wait) => {
+  const code = new Page("docs/guides/patterns.md").code("ts");
+  const program = `${code[0]!.replace('"patterns"', "randomUUID()")}
+    import { setTimeout as sleep } from "node:timers/promises";
+    import { Queue } from "mprpc-raft";
+    ${code.find((block) => block.includes("function onEdit"))}
+    async function renderPreview(text: string): Promise<string> {
+      console.log(text);
+      if (text !== "old") return text;
+      await onEdit("doc", "new");
+      ${wait}
+      return text;
+    }
+    await onEdit("doc", "old");
+    for (;;) {
+      const { waiting, delayed, active } = await edits.counts();
+      if (waiting + delayed + active === 0) break;
+      await sleep(10);
+    }
+    await previewer.stop();
+    console.log(await previews.get("doc"), await lastEdits.count());`;
+  expect(await runTyped(program)).toBe("old\nnew\nnew 0\n");
+});
+
 it("the first program in docs/guides/connections.md prints the documented output", async () => {
   const [port] = await freePorts(1);
   const page = new Page("docs/guides/connections.md");
