@@ -1,6 +1,7 @@
 import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { mkdir, mkdtemp, readFile, rm, symlink, writeFile } from "node:fs/promises";
+import { createRequire } from "node:module";
 import path from "node:path";
 import { build } from "esbuild";
 import { beforeAll, describe, expect, it } from "vitest";
@@ -206,6 +207,27 @@ describe.each(["before", "after"])("fake timers that are installed %s the import
       const toFake = [...timers, "queueMicrotask", "performance", "hrtime", "Date"];
       const fake = () => vi.useFakeTimers({ now: 0, toFake });`;
     expect(await run("faked.test.mjs", header, vitestCommand)).toContain("1 passed");
+  });
+
+  it("are ignored with Sinon, which also replaces performance.now on the real object", async () => {
+    const fakeTimers = createRequire(import.meta.url).resolve("@sinonjs/fake-timers");
+    const fake = `clock = require(${JSON.stringify(fakeTimers)}).install({ toNotFake: ["nextTick"] });`;
+    const program = `let clock; ${when === "before" ? fake : ""}
+      const { Clerk, startNode } = require("mprpc-raft"); ${when === "after" ? fake : ""}
+      (async () => {
+        const node = await startNode({ dataDir: "sinon-${when}" });
+        const lock = await node.clerk.lock("a", { ttlMs: 600_000 });
+        const waiting = await new Clerk("127.0.0.1:1", { timeoutMs: 50 }).get("x").catch((error) => error);
+        clock.tick(3_600_000);
+        const { ok } = await node.clerk.transaction().holding(lock).put("x", "1").commit();
+        const result = [waiting.code, ok, lock.signal.aborted].join();
+        await node.close();
+        clock.uninstall();
+        console.log(result);
+      })();`;
+    const options = { cwd: dir, timeout: waitTimeoutMs };
+    const { stdout } = await execute(process.execPath, ["--eval", program], options);
+    expect(stdout).toBe("UNREACHABLE,true,false\n");
   });
 });
 
