@@ -5,6 +5,7 @@ import path from "node:path";
 import { expect, onTestFinished, test } from "vitest";
 import { MiB } from "../../lib/bytes.js";
 import { freePorts } from "../support/freePorts.js";
+import { Subprocess } from "../support/subprocess.js";
 import { tempDir } from "../support/tempDir.js";
 import { planInstances, runProgram, start, startProcess } from "./instances.js";
 
@@ -107,3 +108,19 @@ test("an owner that hangs does not keep an attached script alive", async () => {
   );
   expect(await script.result()).toMatchObject({ code: 0, out: "attached\n" });
 });
+
+// Node.js 26 itself reserves more: see the limits in docs/guides/embedding.md.
+test.runIf(process.platform === "linux" && Number.parseInt(process.versions.node) <= 24)(
+  "a node that writes snapshots fits into 4 GiB of address space",
+  async () => {
+    const program = `import { startNode } from "mprpc-raft";
+      const node = await startNode({ dataDir: ${JSON.stringify(tempDir())} });
+      for (let i = 0; i < 160; i++) await node.clerk.put("k" + (i % 8), "x".repeat(500_000));
+      await node.close();`;
+    const command = 'ulimit -c 0 && ulimit -v 4194304 && exec "$0" --input-type=module --eval "$1"';
+    // glibc reserves 64 MiB for each arena. This is its default on two cores.
+    const env = { ...process.env, MALLOC_ARENA_MAX: "16" };
+    const limited = new Subprocess(["-c", command, process.execPath, program], { env }, "sh");
+    expect(await limited.result()).toMatchObject({ code: 0, err: "" });
+  },
+);
