@@ -123,6 +123,20 @@ test("a lagging node accepts a leader although all members that it knows were re
   expect(await clerk.get("x")).toBe("12");
 });
 
+test("only a wiped node warns about its new data directory, and not the nodes of a new cluster", async () => {
+  const warning = "has a new data directory or has lost entries";
+  const cluster = await createProcesses(3);
+  const founders = [0, 1, 2].map((id) => cluster.start(id));
+  for (const id of [0, 1, 2]) await cluster.logs(id, "this node can now vote");
+  await cluster.client.put("x", "1");
+  // On a slow machine, one node may learn of the cluster only after its first election.
+  expect(founders.filter(({ output }) => output.includes(warning)).length).toBeLessThan(2);
+  await cluster.wipe(2);
+  const wiped = cluster.start(2);
+  await cluster.logs(2, "this node can now vote");
+  expect(wiped.output).toMatch(new RegExp(`"level":(40|"warn").*${warning}`));
+});
+
 test("a wiped node gets a new member key, and a copy of its old disk is locked out", async () => {
   const cluster = await startProcesses(3);
   await cluster.client.put("x", "1");
