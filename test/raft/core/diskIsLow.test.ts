@@ -1,4 +1,5 @@
 import { describe, expect, test } from "vitest";
+import { versionEntry } from "../../../raft/core/clusterVersions.js";
 import {
   TestNode,
   appendEntries,
@@ -78,6 +79,20 @@ describe("a node whose disk is nearly full", () => {
     const sent = node.appends();
     for (const append of sent) respond(node, append, true);
     expect(node.settle().reads).toMatchObject([{ round }]);
+  });
+
+  test.each([
+    ["with no change in progress", true],
+    ["although another one is in progress", false],
+  ])("names its disk when it rejects a membership change, %s", (_, isSettled) => {
+    const entries = [versionEntry(1, 1, { version: 2, id: new Uint8Array(16) })];
+    const node = new TestNode({ knownVersion: 2, entries }).elect();
+    if (isSettled) pass(node, 4 * heartbeatMs);
+    node.core.setDiskIsLow(true);
+    const { record } = node.core.log.configurations.newest.value;
+    expect(node.core.changeMembers(record)).toMatchObject({
+      message: expect.stringContaining("disk is nearly full: free up space"),
+    });
   });
 
   test("replicates the commands that it accepted before", () => {
