@@ -23,6 +23,14 @@ export const joiningMutants: readonly Mutant[] = [
     to: "const mayVote = true;",
   },
   {
+    name: "joining node confirms a read",
+    breaks: "a wiped follower's request for a read index confirms a stale leader",
+    layer: "peer",
+    file: "raft/raft.ts",
+    from: "this.isJoining ? 0 : this.term",
+    to: "this.term",
+  },
+  {
     name: "joining node counts",
     breaks: "joining nodes count toward the quorum for commits and reads",
     layer,
