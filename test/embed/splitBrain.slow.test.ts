@@ -4,6 +4,7 @@ import { expect, test } from "vitest";
 import { diagnose } from "../../cluster/admin/diagnosis/diagnosis.js";
 import { SplitBrainError, type StartNodeOptions } from "../../embed/index.js";
 import { readOwnerFile } from "../../embed/ownerFile.js";
+import { patiently } from "../support/eventually.js";
 import { planInstances, start, startProcess, whenReady } from "./instances.js";
 
 async function writeOnce(value: string, ...instances: StartNodeOptions[]): Promise<void> {
@@ -30,11 +31,13 @@ test("a copy of a running node's directory does not start, and the original keep
 
 test("of copies that start together, at most one runs", async () => {
   // A copy that has started may still be stopped by late proof.
-  const results = await Promise.allSettled(
-    (await planCopies(3)).map(async (options) => (await start(options)).on("error", () => {})),
-  );
-  const errors = results.flatMap((it) => (it.status === "rejected" ? [it.reason as Error] : []));
-  expect(errors.filter((error) => error instanceof SplitBrainError).length).toBeGreaterThan(1);
+  const errors: unknown[] = [];
+  const record = (error: unknown): void => void errors.push(error);
+  const copies = await planCopies(3);
+  await Promise.all(copies.map((it) => start(it).then((node) => node.on("error", record), record)));
+  await expect
+    .poll(() => errors.filter((error) => error instanceof SplitBrainError).length, patiently)
+    .toBeGreaterThan(1);
 });
 
 /** Resolves to the error with which the node fails, during or after its start. */

@@ -16,7 +16,8 @@ import { healthyDisk, plainClients } from "./serverTuning.js";
 const maxDrift = 0.8;
 /** The first seed known to produce a stale read. */
 const firstSeed = 10;
-const maxSeeds = 20;
+/** Only about one seed in seven produces a stale read. */
+const lastSeed = 60;
 const drawTo = join(tmpdir(), `lease-test-${process.pid}`);
 
 async function verdict(seed: number, maxLeaseClockDriftPpm: number): Promise<string> {
@@ -64,7 +65,7 @@ async function verdict(seed: number, maxLeaseClockDriftPpm: number): Promise<str
 }
 
 test("lease reads are linearizable within the clock drift bound, and stale reads are detected beyond it", async () => {
-  for (let seed = firstSeed; seed <= maxSeeds; seed++) {
+  for (let seed = firstSeed; seed <= lastSeed; seed++) {
     const unbounded = await verdict(seed, 0);
     if (unbounded === "legal") continue;
     expect(unbounded).toMatch(/illegal history|not strictly serializable/);
