@@ -7,7 +7,7 @@ import type { ClusterMember, MemberList } from "../clerk/index.js";
 import { clerkDefaults } from "../clerk/options.js";
 import { parseAddress, isLoopbackHost } from "../lib/address.js";
 import { escapeControls, printableJson } from "../lib/escape.js";
-import { getDeployment } from "../proto/nodeStatus.js";
+import { getDeployment, type NodeStatus } from "../proto/nodeStatus.js";
 import {
   confirm,
   exitCodes,
@@ -17,7 +17,7 @@ import {
   type Values,
 } from "./commandLine.js";
 import { fetchClusterState, forecast, summarize, type PlannedChange } from "./member/forecast.js";
-import { finishRemoval } from "./member/removal.js";
+import { finishRemoval, type Removal } from "./member/removal.js";
 import {
   getCertsDirectory,
   clusterFlags,
@@ -212,59 +212,47 @@ async function change(
   make: () => Promise<number | null>,
 ): Promise<number> {
   const { clerk, values, terminal } = context;
-  const now = await fetchClusterState(clerk, parseTimeout(values));
+  const before = await fetchClusterState(clerk, parseTimeout(values));
   const { removes: id } = planned;
-  const removed = now.list.members.find((member) => member.id === id);
+  const removed = before.list.members.find((member) => member.id === id);
   if (id !== undefined && removed === undefined)
     throw new ClerkError(
       "REJECTED",
       `node ${id} is not a member of the cluster: see "npx mprpc-raft member list"`,
     );
-  const { text, isWorse } = forecast(now, planned);
+  const { text, isWorse } = forecast(before, planned);
   await terminal.writeOut(`${text}\n`);
   if (isWorse && !(await confirm(terminal, "Continue?", values))) {
     await terminal.writeOut("Nothing was changed.\n");
     return exitCodes.failed;
   }
   const addedId = await make();
-  const after = await waitForChange(context, now.list, addedId, id);
+  const after = await waitForChange(context, before.list, addedId, id);
   if (terminal.stderrIsTty) terminal.writeErr(clearLine);
   const print = (lines: string): Promise<void> => terminal.writeOut(escapeControls(lines, "\n"));
-  const certs = getCertsDirectory(values, terminal.env);
-  const usesSecret = Boolean(values.secretFile || terminal.env["KV_SECRET"]);
-  const isInsecure = now.reachability.nodes.some(({ status }) => status?.insecure);
-  const acceptsPlaintext = (certs === undefined && !usesSecret) || isInsecure;
+  const setup = getSetup(context, before.reachability.nodes);
   const added = after.members.find((member) => member.id === addedId);
-  const { stateMachine, isEmbedded } = getDeployment(now.reachability.nodes);
-  if (added?.reachable === false && isEmbedded) await print(describeEmbeddedStart(added, after));
-  else if (added?.reachable === false) {
-    const isLocal = isLoopbackHost(parseAddress(added.addresses[0] ?? "")?.host ?? "");
-    const credentialFlags = [
-      usesSecret ? " --secret-file FILE" : "",
-      certs === undefined ? "" : " --certs CERTS",
-      isInsecure && !isLocal ? " --set plaintextPeers=true" : "",
-    ];
-    await print(describeStart(added, after, credentialFlags.join("")));
-    if (certs !== undefined)
-      await print(
-        'CERTS is a new certificate directory from "npx mprpc-raft cert node DIR --new NAME".\n',
-      );
-  } else await print(`${summarize(await fetchClusterState(clerk, {}, after))}\n`);
+  if (added?.reachable !== false)
+    await print(`${summarize(await fetchClusterState(clerk, {}, after))}\n`);
+  else if (setup.isEmbedded) await print(describeEmbeddedStart(added, after));
+  else await print(describeStart(added, after, setup));
   if (removed === undefined) return exitCodes.done;
   const { timeoutMs = clerkDefaults.timeoutMs } = parseTimeout(values);
-  const removal = {
-    member: removed,
-    list: after,
-    certs,
-    acceptsPlaintext,
-    usesSecret,
-    timeoutMs,
-    isStore: stateMachine === null,
-  };
-  await print(
-    `\n${await finishRemoval({ ...removal, fetchList: (from, known) => context.fetchList(from, known, context) })}`,
-  );
+  const fetchList: Removal["fetchList"] = (from, known) => context.fetchList(from, known, context);
+  const removal = { ...setup, member: removed, list: after, timeoutMs, fetchList };
+  await print(`\n${await finishRemoval(removal)}`);
   return exitCodes.done;
+}
+
+/** Returns how the cluster is deployed and secured, on which the advice after a change depends. */
+function getSetup({ values, terminal }: MemberContext, nodes: readonly NodeStatus[]) {
+  const certs = getCertsDirectory(values, terminal.env);
+  const usesSecret = Boolean(values.secretFile || terminal.env["KV_SECRET"]);
+  const isInsecure = nodes.some(({ status }) => status?.insecure);
+  const acceptsPlaintext = (certs === undefined && !usesSecret) || isInsecure;
+  const { stateMachine, isEmbedded } = getDeployment(nodes);
+  const isStore = stateMachine === null;
+  return { certs, usesSecret, isInsecure, acceptsPlaintext, isEmbedded, isStore };
 }
 
 /**
@@ -320,8 +308,13 @@ function describeEmbeddedStart({ id, addresses }: ClusterMember, { members }: Me
 function describeStart(
   { id, addresses }: ClusterMember,
   { members }: MemberList,
-  credentialFlags: string,
+  { certs, usesSecret, isInsecure }: ReturnType<typeof getSetup>,
 ): string {
+  const isLocal = isLoopbackHost(parseAddress(addresses[0] ?? "")?.host ?? "");
+  const credentialFlags =
+    (usesSecret ? " --secret-file FILE" : "") +
+    (certs === undefined ? "" : " --certs CERTS") +
+    (isInsecure && !isLocal ? " --set plaintextPeers=true" : "");
   const seeds = members
     .filter(({ reachable }) => reachable === true)
     .map((each) => each.addresses[0]);
@@ -329,6 +322,9 @@ function describeStart(
   return (
     `Node ${id} was added to the cluster. To start it, run on the new machine:\n` +
     `  ${join} --data-dir DIR${credentialFlags}\n` +
-    `For an embedded node, start the application at ${addresses[0]} with an empty dataDir instead.\n`
+    `For an embedded node, start the application at ${addresses[0]} with an empty dataDir instead.\n` +
+    (certs === undefined
+      ? ""
+      : 'CERTS is a new certificate directory from "npx mprpc-raft cert node DIR --new NAME".\n')
   );
 }

@@ -101,24 +101,32 @@ export const command: Command<typeof flags> = {
       await terminal.writeOut(`${packageVersion()}\n`);
       return exitCodes.done;
     }
-    const parsed = runArguments(values, terminal.env);
-    const secret = await loadSharedSecret(parsed.secretFile, terminal.env);
-    const args = {
-      ...parsed,
-      dataDir: resolveDataLinks(parsed.dataDir),
-      secret: secret === undefined ? undefined : checkSecret(secret),
-    };
-    const { join, nodeId } = args;
+    const args = await loadArguments(values, terminal.env);
+    const { join, nodeId, newNodes } = args;
     if (join !== undefined) return runOne(args, () => runJoiningNode(args, join));
-    if (args.newNodes !== null) {
-      // Validate before creating the file; otherwise rerunning the corrected command would fail because it exists.
-      readSettings(noConfigFile, terminal.env, args.settings);
-      await checkLaunchDirectory(args.dataDir, []);
-      await writeConfigWithFreePorts(args.configPath, args.newNodes);
-    }
-    return nodeId === null ? runAll(args, terminal) : runOne(args, () => runNode(args, nodeId));
+    if (nodeId !== null) return runOne(args, () => runNode(args, nodeId));
+    if (newNodes !== null) await createConfigFile(args, newNodes, terminal.env);
+    return runAll(args, terminal);
   },
 };
+
+/** Completes `runArguments` with what needs the file system: the secret, and the real path of the data directory. */
+async function loadArguments(values: ServerFlags, env: Terminal["env"]): Promise<RunArguments> {
+  const parsed = runArguments(values, env);
+  const secret = await loadSharedSecret(parsed.secretFile, env);
+  return {
+    ...parsed,
+    dataDir: resolveDataLinks(parsed.dataDir),
+    secret: secret === undefined ? undefined : checkSecret(secret),
+  };
+}
+
+/** For `-n`. Validates first; otherwise rerunning the corrected command would fail because the file exists. */
+async function createConfigFile(args: RunArguments, count: number, env: Terminal["env"]) {
+  readSettings(noConfigFile, env, args.settings);
+  await checkLaunchDirectory(args.dataDir, []);
+  await writeConfigWithFreePorts(args.configPath, count);
+}
 
 const exitNow = (): void => process.exit(exitCodes.done);
 

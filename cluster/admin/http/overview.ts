@@ -15,7 +15,7 @@ import { findLeader, type Observation } from "../observer.js";
 export function buildOverview(
   view: ClusterView,
   detail: StatusDetail,
-  extension?: Pick<AdminExtension, "getUsage">,
+  extension: Pick<AdminExtension, "getUsage"> = { getUsage: getLogUsage },
 ): Overview {
   const { raft } = view.config.replica;
   const latest = view.getLatest(detail);
@@ -23,13 +23,8 @@ export function buildOverview(
   const { severity, sentence, faultTolerance, findings } = diagnose(nodes, atMs);
   const leader = findLeader(nodes);
   const reachability = new Reachability(nodes);
-  const own = nodes.find(({ id }) => id === raft.id)?.status ?? null;
   const isBrief = detail === "brief";
-  const status = isBrief ? null : (leader?.status ?? own);
   const load = leader?.status?.load ?? null;
-  const { connections: value = null, maxConnections = null } = own?.load ?? {};
-  const connections = { name: "Connections", value, max: maxConnections };
-  const { getUsage = getLogUsage } = extension ?? {};
   return {
     nowMs: atMs,
     node: raft.id,
@@ -53,8 +48,17 @@ export function buildOverview(
     },
     stages: getStages(load),
     put: getLatency(load, "total"),
-    usage: status === null ? [] : [...getUsage(status, nodes), connections],
+    usage: isBrief ? [] : listUsage(nodes, raft.id, extension.getUsage),
   };
+}
+
+/** The sizes are the leader's if there is one. The connections are always those of this node. */
+function listUsage(nodes: readonly NodeStatus[], me: number, getUsage: AdminExtension["getUsage"]) {
+  const own = nodes.find(({ id }) => id === me)?.status ?? null;
+  const status = findLeader(nodes)?.status ?? own;
+  if (status === null) return [];
+  const { connections: value = null, maxConnections: max = null } = own?.load ?? {};
+  return [...getUsage(status, nodes), { name: "Connections", value, max }];
 }
 
 function getLogUsage({ commitIndex, logBytes, snapshotBytes }: ServerStatus): Figure[] {
@@ -74,16 +78,13 @@ function toNodeView(
   const status = nodes.find((node) => node.id === id)?.status ?? null;
   const load = status?.load ?? null;
   const peer = leader?.status?.peers.find(({ nodeId }) => nodeId === id);
-  // A new leader resets every match index to 0, so 0 means unknown.
-  const isMatchKnown = peer !== undefined && peer.matchIndex > 0;
-  const lagEntries = isMatchKnown ? leader!.status!.lastLogIndex - peer.matchIndex : null;
   return {
     id,
     addresses: [...addresses],
     role: id === leader?.id ? "leader" : role === "voter" ? "follower" : role,
     isSelf: id === me,
     reachable: status !== null && peer?.reachable !== false,
-    lagEntries: id === leader?.id ? 0 : lagEntries,
+    lagEntries: id === leader?.id ? 0 : getLag(leader, peer?.matchIndex),
     version: status?.version ?? "",
     unappliedEntries: load === null ? null : status!.commitIndex - status!.lastApplied,
     startedMs: status?.uptimeMs ? atMs - status.uptimeMs : null,
@@ -91,4 +92,9 @@ function toNodeView(
     diskFreeBytes: status?.diskIsLow || status?.diskFreeBytes ? status.diskFreeBytes : null,
     memoryBytes: load?.memoryBytes ?? null,
   };
+}
+
+/** A new leader resets every match index to 0, so 0 means unknown. */
+function getLag(leader: NodeStatus | undefined, matchIndex = 0): number | null {
+  return leader?.status && matchIndex > 0 ? leader.status.lastLogIndex - matchIndex : null;
 }
