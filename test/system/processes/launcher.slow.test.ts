@@ -134,7 +134,7 @@ describe("a launched cluster", () => {
       .replace("HOST:PORT", formatAddress(second!))
       .replace("EMPTY_DIR", tempDir());
     await new Subprocess([mainScript, ...args.split(" ")]).prints("this node can now vote");
-    expect(launched.getOutput().match(/has not joined/g)).toHaveLength(1);
+    expect(launched.getOutput()).not.toContain("Node 0 has not joined");
   });
 
   test("names the setting that disables the admin UI", async () => {
