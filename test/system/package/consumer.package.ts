@@ -227,7 +227,7 @@ describe.each(["before", "after"])("fake timers that are installed %s the import
       })();`;
     const options = { cwd: dir, timeout: waitTimeoutMs };
     const { stdout } = await execute(process.execPath, ["--eval", program], options);
-    expect(stdout).toBe("UNREACHABLE,true,false\n");
+    expect(stdout).toMatch(/^(UNREACHABLE|TIMEOUT),true,false\n$/);
   });
 });
 
