@@ -1,4 +1,6 @@
 import { once } from "node:events";
+import { rm } from "node:fs/promises";
+import path from "node:path";
 import type { Readable } from "node:stream";
 import { text } from "node:stream/consumers";
 import { expect, onTestFinished, test } from "vitest";
@@ -7,6 +9,7 @@ import { diagnose } from "../../cluster/admin/diagnosis/diagnosis.js";
 import { ConfigError, startReplica, type EmbedOptions } from "../../embed/index.js";
 import { CommandRejectedError } from "../../embed/machine/stateMachine.js";
 import { startNode } from "../../embed/startNode.js";
+import { asError } from "../../lib/errors.js";
 import { eventually } from "../support/eventually.js";
 import { tempDir } from "../support/tempDir.js";
 import { planInstances, secret } from "./instances.js";
@@ -54,6 +57,52 @@ test("replicas serve calls that were made before they had a cluster, under which
   await replica.close();
   await expect(replica.propose(1)).rejects.toMatchObject({ code: "CLOSED" });
 });
+
+test.each([2, 3])(
+  "%d replicas that all stop for a new hash without a new version keep their data, if the advice is followed",
+  async (size) => {
+    const plans = await planInstances(size);
+    let hashes = 0;
+    const deploy = (build: string, version: number) =>
+      plans.map(async (plan) => {
+        const stateMachine = Object.assign(new Counter(), {
+          version,
+          hash: () => (hashes++, `${build} ${stateMachine.value}`),
+        });
+        const options = { ...plan, settings: { stateCheckMs: 20 }, stateMachine };
+        const replica = await startReplica(options);
+        onTestFinished(() => replica.close());
+        return { replica, stateMachine, failure: once(replica, "error") };
+      });
+    const expectAllToStop = async (build: string, version: number): Promise<void> => {
+      const failures = deploy(build, version).map((started) =>
+        started.then(({ failure }) => failure.then(([error]) => error as Error)).catch(asError),
+      );
+      for (const { name, message } of await Promise.all(failures)) {
+        expect(name).toBe("StateDivergedError");
+        expect(message).toMatch(/Only while the other replicas have a leader, move .* keep it/);
+      }
+    };
+
+    const old = await Promise.all(deploy("old", 1));
+    let total = 0;
+    await eventually("hashes in the log", async () => {
+      total = await old[0]!.replica.propose(1, { timeoutMs: Infinity });
+      return hashes >= 10 * size;
+    });
+    for (const { replica } of old) await replica.readBarrier({ timeoutMs: Infinity });
+    await Promise.all(old.map(({ replica }) => replica.close()));
+    await expectAllToStop("new", 1);
+    await expectAllToStop("old", 1);
+
+    for (const [id, { dataDir }] of plans.entries())
+      await rm(path.join(dataDir, `node${id}`, "diverged.txt"));
+    for (const { replica, stateMachine } of await Promise.all(deploy("old", 2))) {
+      await replica.readBarrier({ timeoutMs: Infinity });
+      expect(stateMachine.value).toBe(total);
+    }
+  },
+);
 
 test("a single replica keeps its state, and a failed restore rejects the start and frees the directory", async () => {
   const dataDir = tempDir();
