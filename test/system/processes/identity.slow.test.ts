@@ -3,13 +3,17 @@
 import { cp, rename, rm, writeFile } from "node:fs/promises";
 import path from "node:path";
 import { expect, test } from "vitest";
+import { command as doctor } from "../../../cli/doctor.js";
+import type { Verdict } from "../../../cluster/admin/diagnosis/diagnosis.js";
 import { readMemberState } from "../../../cluster/identity/quarantine.js";
 import { formatConfigFile } from "../../../config/mprpcConfig.js";
+import { parseAddress } from "../../../lib/address.js";
 import { membersAt, waitForVoters } from "../../support/clusterCalls.js";
 import { eventually } from "../../support/eventually.js";
 import { createProcesses, startProcesses } from "../../support/fixtures.js";
 import { freePorts } from "../../support/freePorts.js";
 import type { Address, ProcessCluster } from "../../support/processCluster.js";
+import { runInTerminal } from "../../support/terminal.js";
 
 async function getClusterId(cluster: ProcessCluster, id: number): Promise<string | undefined> {
   return (await readMemberState(cluster.nodeDir(id)))?.members?.clusterId;
@@ -42,14 +46,18 @@ test("a first node that lost its disk does not mix its new cluster with the old 
   for (let i = 0; i < 20; i++) await stray.put("x", "stray");
 
   for (const id of [1, 2]) await cluster.join(id);
-  for (const id of [0, 1]) await cluster.logs(id, "the nodes belong to different clusters");
+  for (const id of [0, 1]) {
+    await cluster.logs(id, "the nodes belong to different clusters");
+    await cluster.logs(id, "docs troubleshooting clusters-differ");
+    expect(cluster.processes.get(id)!.output).not.toContain("delete");
+  }
   const clerk = cluster.clerk({}, intact);
   await clerk.append("x", " and intact");
   expect(await clerk.get("x")).toBe("old and intact");
   expect(await stray.get("x")).toBe("stray");
   expect(cluster.unexpectedExits).toEqual([]);
 
-  // The remedy in the message.
+  // The remedy in the guide.
   await Promise.all([stray.close(), cluster.stop(3), cluster.wipe(0)]);
   cluster.start(0, ["--join", format(intact[0]!)]);
   await cluster.logs(0, "this node can now vote");
@@ -73,6 +81,44 @@ test("with clusterId, a first node that lost its disk waits for its cluster", as
   const wrong = cluster.start(0, ["--set", `clusterId=${"0".repeat(32)}`]);
   expect(await wrong.exited).toMatchObject({ code: 1 });
   expect(wrong.errors).toContain(`belongs to cluster ${clusterId}`);
+  expect(wrong.errors).toContain("docs troubleshooting clusters-differ");
+  expect(wrong.errors).not.toContain("away");
+});
+
+test("no node blames another for 100 missed removals, and the doctor's remedy keeps the data", async () => {
+  const cluster = await startProcesses(2);
+  const clerk = cluster.client;
+  await clerk.put("x", "old");
+  // A learner, because each removal would wait an election timeout for a voter that is down.
+  const readAt = async (id: number): Promise<string | undefined> => {
+    const member = await eventually(`node ${id} to catch up`, async () =>
+      (await clerk.members.list()).members.find((it) => it.id === id && it.reachable && !it.behind),
+    );
+    return cluster.clerk({ discover: false }, [parseAddress(member.addresses[0]!)!]).get("x");
+  };
+  await cluster.join(2, ["--learner"]);
+  expect(await readAt(2)).toBe("old");
+  await cluster.stop(2);
+  for (let count = 0; count < 100; count++)
+    await clerk.members.remove((await clerk.members.add("127.0.0.1:1", { learner: true })).id);
+  await clerk.append("x", " and new");
+
+  await cluster.join(2);
+  for (const id of [0, 1, 2]) {
+    await cluster.logs(id, "the nodes share no recent membership secret");
+    expect(cluster.processes.get(id)!.output).not.toMatch(/delete|away/);
+  }
+  const finding = await eventually("the doctor to find a node that is cut off", async () => {
+    const { out } = await runInTerminal(doctor, ["-f", cluster.nodesFile, "--json"]);
+    const { findings } = JSON.parse(out) as Verdict;
+    return findings.find(({ id, why }) => id === "node-cut-off" && why.includes("secret"));
+  });
+  expect(finding.node).toBe(2);
+  expect(finding.remedy).toContain("while the others have a leader, move that node's data");
+
+  await cluster.stop(2);
+  await cluster.join(103, ["--replace", "2"]);
+  expect(await readAt(103)).toBe("old and new");
 });
 
 test("nodes with different config files do not bootstrap two clusters, even with --new-cluster", async () => {

@@ -217,3 +217,15 @@ describe("empty nodes in a mixed cluster", () => {
     expect(judge(nodes).ids).toContain("no-leader");
   });
 });
+
+describe.each(["forgedMemberFile", "wrongMemberKey"])("the remedy for %s", (reason) => {
+  it.each([
+    { size: 3, links: ["0>2", "2>0", "1>2", "2>1"], id: "node-cut-off" },
+    { size: 2, links: ["0>1", "1>0"], id: "links-broken" },
+  ])("moves a directory only under a condition, in a cluster of $size", ({ size, links, id }) => {
+    const { findings } = judge(breakLinks(createStatuses(size), links, reason));
+    const { remedy } = findings.find((finding) => finding.id === id)!;
+    expect(remedy).toContain("Only if one node stays cut off while the others have a leader, move");
+    expect(remedy).not.toContain("delete");
+  });
+});
