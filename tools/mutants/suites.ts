@@ -133,6 +133,7 @@ const suites: Readonly<Record<Layer, Readonly<Record<SuiteName, readonly string[
       "test/rpc/lifecycle.test.ts",
       "test/rpc/limits.slow.test.ts",
       "test/rpc/requestStreams.slow.test.ts",
+      "test/rpc/reusedController.test.ts",
       "test/rpc/streamCredit.test.ts",
       "test/rpc/streams.test.ts",
       "test/rpc/tls/tlsDirectory.test.ts",
