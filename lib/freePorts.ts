@@ -1,5 +1,5 @@
-import { randomInt } from "node:crypto";
 import { createServer, type Server } from "node:net";
+import { randomInt } from "./environment.js";
 
 /** Lowest port to allocate. Lower ports are often used by well-known services. */
 const minPort = 10_000;

@@ -3,8 +3,8 @@
  * and deduplicate requests by each client's last request ID.
  */
 
-import { randomInt } from "node:crypto";
 import { noBytes, toLatin1 } from "../../lib/bytes.js";
+import { randomInt } from "../../lib/environment.js";
 import { Err, readErr } from "../../proto/err.js";
 import {
   OperationKind,
