@@ -19,6 +19,13 @@ export const identityMutants: readonly Mutant[] = (
       "",
     ],
     [
+      "identity: member file not checked against a large log",
+      "a node whose log is large starts with a missing or foreign member file",
+      "cluster/identity/memberFile.ts",
+      "[...(evicted?.typed ?? []), ...entries]",
+      "entries",
+    ],
+    [
       "identity: member key not proved",
       "anyone who has seen a member's public key can act as that member",
       hello,
