@@ -36,6 +36,7 @@ export class WatchedNode {
   /** Callback to run once the node has caught up. */
   #whenCaughtUp: () => void = () => {};
   readonly hub: WatchHub;
+  readonly warnings: string[] = [];
   readonly #maxHistoryBytes: number | undefined;
   readonly #state: {
     machine: {
@@ -75,6 +76,7 @@ export class WatchedNode {
       },
       options: { ...kvDefaults, ...options },
       reads: this,
+      log: { warn: (_fields, message) => void this.warnings.push(message) },
       state: this.#state,
     });
   }
