@@ -191,6 +191,7 @@ describe("RESOURCE_EXHAUSTED", () => {
     const { clerk, nodes } = knownHarness(1, { rpc: { maxRequestBytes: 1256 } });
     const failure = getFailure(clerk.put("x", new Uint8Array(1000)));
     expect(await failure).toMatchObject({ code: "TOO_LARGE", mayHaveHappened: false });
+    expect((await failure).message).toContain("rpc.maxRequestBytes");
     expect(nodes[0]!.requests).toHaveLength(0);
     void clerk.put("x", new Uint8Array(999)).catch(() => {});
     expect(nodes[0]!.open).toHaveLength(1);

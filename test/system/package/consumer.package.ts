@@ -209,13 +209,17 @@ describe.each(["before", "after"])("fake timers that are installed %s the import
     expect(await run("faked.test.mjs", header, vitestCommand)).toContain("1 passed");
   });
 
-  it("are ignored with Sinon, which also replaces performance.now on the real object", async () => {
+  it.each([
+    { toFake: ["Date", "setTimeout", "clearTimeout", "setInterval", "clearInterval"] },
+    // This also replaces performance.now on the real object.
+    { toNotFake: ["nextTick"] },
+  ])("are ignored with Sinon: %j", async (config) => {
     const fakeTimers = createRequire(import.meta.url).resolve("@sinonjs/fake-timers");
-    const fake = `clock = require(${JSON.stringify(fakeTimers)}).install({ toNotFake: ["nextTick"] });`;
+    const fake = `clock = require(${JSON.stringify(fakeTimers)}).install(${JSON.stringify(config)});`;
     const program = `let clock; ${when === "before" ? fake : ""}
       const { Clerk, startNode } = require("mprpc-raft"); ${when === "after" ? fake : ""}
       (async () => {
-        const node = await startNode({ dataDir: "sinon-${when}" });
+        const node = await startNode({ dataDir: "sinon-${when}-${Object.keys(config).join()}" });
         const lock = await node.clerk.lock("a", { ttlMs: 600_000 });
         const waiting = await new Clerk("127.0.0.1:1", { timeoutMs: 50 }).get("x").catch((error) => error);
         clock.tick(3_600_000);
