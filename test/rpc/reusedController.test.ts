@@ -12,11 +12,12 @@ import {
 import { callUnary } from "../../rpc/stub.js";
 import { bytes } from "../support/bytes.js";
 import { collect, get, getMethod, startFeed, texts, watch, watchMethod } from "./streamSupport.js";
-import { deferred, openChannel, settled, text, until } from "./support.js";
+import { deferred, openChannel, settled, text } from "./support.js";
 
 const denied = new RpcError(RpcStatus.PERMISSION_DENIED, "not you");
 const late = new RpcError(RpcStatus.DEADLINE_EXCEEDED, "too slow");
 const passing: Interceptor = (next) => next;
+const hedging: Interceptor = (next) => (call) => Promise.any([next(call), next(call)]);
 
 function openClosedChannel(): RpcChannel {
   const channel = openChannel(1);
@@ -41,6 +42,10 @@ async function drain(channel: RpcChannel): Promise<void> {
 async function* failAfterOne(): AsyncGenerator {
   yield* texts("one");
   throw denied;
+}
+
+async function* rejectFirst(messages: AsyncIterable<unknown>): AsyncGenerator {
+  for await (const _ of messages) yield Promise.reject(denied);
 }
 
 describe.each([
@@ -155,10 +160,9 @@ describe("a call that ends later does not change the outcome", () => {
     "of an interceptor that $name while its attempt is in flight",
     async ({ cancels, reply, status }) => {
       const channel = openChannel((await startFeed()).port);
-      let hasEnded = false;
+      const ended = deferred();
       const impatient: Interceptor = (next) => async (call) => {
-        const onEnd = (): void => void (hasEnded = true);
-        next(call).then(onEnd, onEnd);
+        next(call).then(ended.resolve, ended.resolve);
         if (cancels) call.controller.startCancel();
         if (reply instanceof RpcError) throw reply;
         return { kind: "unary", message: reply };
@@ -168,7 +172,7 @@ describe("a call that ends later does not change the outcome", () => {
         () => RpcStatus.OK,
         (error: RpcError) => error.status,
       );
-      await until(() => hasEnded, "the end of the attempt");
+      await ended.promise;
       expect([outcome, controller.status]).toEqual([status, status]);
     },
   );
@@ -180,10 +184,7 @@ describe("a call that ends later does not change the outcome", () => {
     const rejecting: Interceptor = (next) => async (call) => {
       const reply = await next(call);
       if (reply.kind === "unary") return reply;
-      async function* reject(messages: AsyncIterable<unknown>): AsyncGenerator {
-        for await (const _ of messages) yield Promise.reject(denied);
-      }
-      return { ...reply, messages: reject(reply.messages) };
+      return { ...reply, messages: rejectFirst(reply.messages) };
     };
     const controller = new MprpcController();
     const { error } = await collect(watch(interceptChannel(channel, rejecting), controller));
@@ -223,7 +224,6 @@ test("an interceptor may start another attempt while one is in flight", async ()
   const { feed, port } = await startFeed();
   let attempts = 0;
   feed.get = ({ Key }) => (++attempts === 1 ? Promise.reject(denied) : { Value: Key });
-  const hedging: Interceptor = (next) => (call) => Promise.any([next(call), next(call)]);
   const { Value } = await get(interceptChannel(openChannel(port), hedging), "k");
   expect([text(Value), attempts]).toEqual(["k", 2]);
 });
