@@ -104,16 +104,21 @@ test("two simultaneous attempts never both get the lock", async () => {
   }
 });
 
-test("a path that is not a writable directory gives a clear error", async () => {
+test("a path that is not a directory gives a clear error", async () => {
   const file = join(path, "file");
   await writeFile(file, "");
   await expect(WalPersister.open(file, options)).rejects.toMatchObject({
     name: "StorageError",
     file,
   });
-  // Root bypasses permission checks.
-  if (process.getuid?.() === 0) return;
-  await chmod(path, 0o500);
-  await expect(WalPersister.open(path, options)).rejects.toMatchObject({ code: "UNUSABLE" });
-  await chmod(path, 0o700);
 });
+
+// Root bypasses permission checks.
+test.skipIf(process.getuid?.() === 0)(
+  "a directory that is not writable gives a clear error",
+  async () => {
+    await chmod(path, 0o500);
+    await expect(WalPersister.open(path, options)).rejects.toMatchObject({ code: "UNUSABLE" });
+    await chmod(path, 0o700);
+  },
+);

@@ -1,6 +1,6 @@
 /** Covers the alerts in docs/alerts.yml that `incidents.slow.test.ts` does not trigger. */
 
-import { expect, test } from "vitest";
+import { expect, test, type TestContext } from "vitest";
 import { getInternals } from "../../../clerk/clerk.js";
 import { diagnose } from "../../../cluster/admin/diagnosis/diagnosis.js";
 import { knownVersion } from "../../../cluster/node/peerMode.js";
@@ -11,65 +11,71 @@ import { alertsFor, expectAlerts, hasPromtool } from "./alerts.js";
 import { corruptOnce } from "./corruptOnce.js";
 import { FailingDisk } from "./failingDisk.js";
 
-test.skipIf(!hasPromtool)("storage quota, connection limit and a lagging node", async () => {
-  const cluster = await createProcesses(3, ["maxDataBytes=2000000", "maxConnections=2"], {
-    admin: true,
-  });
-  const disks = await FailingDisk.install(cluster);
-  if (typeof disks === "string") return;
-  cluster.startAll();
-  const clerks = [cluster.client, cluster.clerk()];
-  const clerk = clerks[0]!;
-  // Open both sessions now, since each appends a log entry.
-  for (const each of clerks) await each.put("x", "1");
-  // A pending small write would block the node's event loop on the stalled disk.
-  await eventually("every node has the whole log", async () => {
-    const states = (await clerk.status()).map(({ status }) => status);
-    const applied = states[0]?.lastApplied;
-    return states.every(
-      (state) => state?.clusterVersion === knownVersion && state.lastApplied === applied,
-    );
-  });
-  const leader = await cluster.leader();
-  await disks[(leader + 1) % 3]!.stall("fdatasync", ".log");
-  // Large writes do not block the event loop.
-  await clerk.put("large", "x".repeat(70_000));
-  // A node's lag is counted in log entries, so these writes must not be batched.
-  const putAlone = (key: Uint8Array) =>
-    getInternals(clerk).calls.run({
-      name: "put",
-      bytes: key.length,
-      isWrite: true,
-      send: (node, timeoutMs, done) => node.write({ operations: [{ key }] }, timeoutMs, done),
+test.skipIf(!hasPromtool)(
+  "storage quota, connection limit and a lagging node",
+  async (context: TestContext) => {
+    const cluster = await createProcesses(3, ["maxDataBytes=2000000", "maxConnections=2"], {
+      admin: true,
     });
-  await Promise.all(Array.from({ length: 12_500 }, (_, i) => putAlone(Buffer.from(`key${i}`))));
-  // A stalled disk also counts as slow.
-  const alerts = [
-    "MprpcConnectionsFull",
-    "MprpcDataFull",
-    "MprpcDiskSlow",
-    "MprpcNoFaultTolerance",
-    "MprpcNodeBehind",
-  ];
-  await expectAlerts(cluster.adminUrl(leader), alerts);
-});
+    const disks = await FailingDisk.install(cluster);
+    if (typeof disks === "string") context.skip(disks);
+    cluster.startAll();
+    const clerks = [cluster.client, cluster.clerk()];
+    const clerk = clerks[0]!;
+    // Open both sessions now, since each appends a log entry.
+    for (const each of clerks) await each.put("x", "1");
+    // A pending small write would block the node's event loop on the stalled disk.
+    await eventually("every node has the whole log", async () => {
+      const states = (await clerk.status()).map(({ status }) => status);
+      const applied = states[0]?.lastApplied;
+      return states.every(
+        (state) => state?.clusterVersion === knownVersion && state.lastApplied === applied,
+      );
+    });
+    const leader = await cluster.leader();
+    await disks[(leader + 1) % 3]!.stall("fdatasync", ".log");
+    // Large writes do not block the event loop.
+    await clerk.put("large", "x".repeat(70_000));
+    // A node's lag is counted in log entries, so these writes must not be batched.
+    const putAlone = (key: Uint8Array) =>
+      getInternals(clerk).calls.run({
+        name: "put",
+        bytes: key.length,
+        isWrite: true,
+        send: (node, timeoutMs, done) => node.write({ operations: [{ key }] }, timeoutMs, done),
+      });
+    await Promise.all(Array.from({ length: 12_500 }, (_, i) => putAlone(Buffer.from(`key${i}`))));
+    // A stalled disk also counts as slow.
+    const alerts = [
+      "MprpcConnectionsFull",
+      "MprpcDataFull",
+      "MprpcDiskSlow",
+      "MprpcNoFaultTolerance",
+      "MprpcNodeBehind",
+    ];
+    await expectAlerts(cluster.adminUrl(leader), alerts);
+  },
+);
 
-test.skipIf(!hasPromtool)("a leader that keeps its quorum, but commits nothing", async () => {
-  const cluster = await createProcesses(2, [], { admin: true });
-  const disks = await FailingDisk.install(cluster);
-  if (typeof disks === "string") return;
-  cluster.startAll();
-  await cluster.client.put("x", "1");
-  const leader = await cluster.leader();
-  await disks[1 - leader]!.stall("fdatasync", ".log");
-  // A large write does not block the follower's event loop, so it still responds to heartbeats.
-  cluster.client.put("large", "x".repeat(70_000), { timeoutMs: 5_000 }).catch(() => {});
-  await expectAlerts(cluster.adminUrl(leader), [
-    "MprpcDiskSlow",
-    "MprpcNodeBehind",
-    "MprpcWritesStalled",
-  ]);
-});
+test.skipIf(!hasPromtool)(
+  "a leader that keeps its quorum, but commits nothing",
+  async (context: TestContext) => {
+    const cluster = await createProcesses(2, [], { admin: true });
+    const disks = await FailingDisk.install(cluster);
+    if (typeof disks === "string") context.skip(disks);
+    cluster.startAll();
+    await cluster.client.put("x", "1");
+    const leader = await cluster.leader();
+    await disks[1 - leader]!.stall("fdatasync", ".log");
+    // A large write does not block the follower's event loop, so it still responds to heartbeats.
+    cluster.client.put("large", "x".repeat(70_000), { timeoutMs: 5_000 }).catch(() => {});
+    await expectAlerts(cluster.adminUrl(leader), [
+      "MprpcDiskSlow",
+      "MprpcNodeBehind",
+      "MprpcWritesStalled",
+    ]);
+  },
+);
 
 test.skipIf(!hasPromtool)("diverged replicas and a failed backup", async () => {
   const cluster = await createProcesses(2, [], { admin: true });

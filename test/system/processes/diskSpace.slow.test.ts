@@ -2,7 +2,7 @@
 
 import { rm, statfs, writeFile } from "node:fs/promises";
 import path from "node:path";
-import { expect, it } from "vitest";
+import { expect, it, type TestContext } from "vitest";
 import { type Clerk, ClerkError } from "../../../clerk/index.js";
 import { eventually } from "../../support/eventually.js";
 import { createProcesses } from "../../support/fixtures.js";
@@ -38,10 +38,10 @@ async function getRejection(key: string, value: string): Promise<ClerkError> {
   return failure as ClerkError;
 }
 
-it("a leader with a full disk transfers leadership; reads still work when all disks are full", async () => {
+it("a leader with a full disk transfers leadership; reads still work when all disks are full", async (context: TestContext) => {
   cluster = await createProcesses(3, options);
   const disks = await mountSmallDisks(cluster, diskKiB);
-  if (typeof disks === "string") return;
+  if (typeof disks === "string") context.skip(disks);
   cluster.startAll();
   clerk = cluster.client;
   await clerk.put("x", "1");
@@ -69,14 +69,15 @@ it("a leader with a full disk transfers leadership; reads still work when all di
   expect(cluster.unexpectedExits).toEqual([]);
 });
 
-it("deleting data frees a disk that other files have filled", async () => {
+it("deleting data frees a disk that other files have filled", async (context: TestContext) => {
   cluster = await createProcesses(1, [
     `segmentBytes=${1_024 * KiB}`,
     `diskReserveBytes=${32_768 * KiB}`,
     // The ballast must not take the space of a snapshot that is being written.
     `snapshotLogBytes=${131_072 * KiB}`,
   ]);
-  if (typeof (await mountSmallDisks(cluster, 262_144)) === "string") return;
+  const disks = await mountSmallDisks(cluster, 262_144);
+  if (typeof disks === "string") context.skip(disks);
   cluster.startAll();
   clerk = cluster.client;
   for (let i = 0; i < 100; i++) await clerk.put(`key ${i}`, Buffer.alloc(400 * KiB));

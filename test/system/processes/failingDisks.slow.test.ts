@@ -93,8 +93,7 @@ describe("a failing disk", () => {
   beforeAll(async () => {
     await createCluster();
     const installed = await FailingDisk.install(cluster);
-    if (typeof installed === "string") return;
-    disks = installed;
+    if (typeof installed !== "string") disks = installed;
   });
   afterAll(() => cluster.close());
 

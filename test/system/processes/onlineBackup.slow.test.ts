@@ -4,7 +4,7 @@ import { existsSync } from "node:fs";
 import { readdir, writeFile } from "node:fs/promises";
 import path from "node:path";
 import { Readable } from "node:stream";
-import { expect, test } from "vitest";
+import { expect, test, type TestContext } from "vitest";
 import type { Clerk } from "../../../clerk/index.js";
 import { backupCommand, command as backup } from "../../../cli/backup.js";
 import { command as restore } from "../../../cli/restore.js";
@@ -107,12 +107,12 @@ function onFirstWrite(event: () => Promise<void>): StorageFs {
   };
 }
 
-test("a backup to a full disk fails and leaves no file behind", async () => {
+test("a backup to a full disk fails and leaves no file behind", async (context: TestContext) => {
   const cluster = await startProcesses(1);
   await fill(cluster.client, 200);
   const directory = path.join(cluster.dir, "small");
   const disk = await Tmpfs.mount(directory, 1_024);
-  if (typeof disk === "string") return;
+  if (typeof disk === "string") context.skip(disk);
   cluster.defer(() => disk.unmount());
   const ran = await runInTerminal(backup, [
     path.join(directory, "x"),

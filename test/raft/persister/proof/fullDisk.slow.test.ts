@@ -5,7 +5,7 @@
 
 import assert from "node:assert/strict";
 import { join } from "node:path";
-import { beforeEach, expect, test } from "vitest";
+import { beforeEach, expect, test, type TestContext } from "vitest";
 import { nodeFs } from "../../../../lib/files/nodeFs.js";
 import { StorageError } from "../../../../lib/files/storageError.js";
 import { tempDir } from "../../../support/tempDir.js";
@@ -40,13 +40,13 @@ async function tryOn(disk: Tmpfs, waits: boolean): Promise<boolean> {
   return error === undefined;
 }
 
-test.each([true, false])(
+test.for([true, false])(
   "a full disk never loses acknowledged data; blocking fsync: %s",
-  async (waits) => {
+  async (waits, context: TestContext) => {
     let full = 0;
     for (let pages = 1; pages < maxPages; pages++) {
       const disk = await Tmpfs.mount(mountPoint, pages * pageKibibytes);
-      if (typeof disk === "string") return;
+      if (typeof disk === "string") context.skip(disk);
       try {
         if (await tryOn(disk, waits)) break;
         full++;
