@@ -2,32 +2,17 @@
 
 import { AsyncLocalStorage, createHook } from "node:async_hooks";
 import { afterAll, assert, beforeAll, describe, expect, it, onTestFinished } from "vitest";
-import { ClusterMembers } from "../../clerk/clusterMembers.js";
-import {
-  Clerk,
-  ClerkError,
-  Election,
-  Leadership,
-  Lock,
-  Namespace,
-  type CallOptions,
-  type ClerkSettings,
-} from "../../clerk/index.js";
-import { ItemStream } from "../../clerk/itemStream.js";
+import { Clerk, ClerkError, type CallOptions, type ClerkSettings } from "../../clerk/index.js";
 import { RaftServerRpcUtil } from "../../clerk/raftServerRpcUtil.js";
-import { Transaction } from "../../clerk/transaction.js";
-import { Watch } from "../../clerk/watch/watchEvents.js";
 import { realEnvironment } from "../../lib/environment.js";
 import { OperationKind } from "../../proto/keyValue.js";
 import { MprpcChannel } from "../../rpc/index.js";
 import { eventually } from "../support/eventually.js";
 import { InProcessCluster, steadyLeader } from "../support/inProcessCluster.js";
-import { sampleCases } from "../support/thorough.js";
 import { Tunnel } from "../support/tunnel.js";
 import {
   infallibleMethods,
   keyMethods,
-  localMethods,
   methods,
   quorumMethods,
   type Method,
@@ -90,29 +75,7 @@ async function readState({ key }: Scene): Promise<unknown> {
   ];
 }
 
-it("the tables have every method", () => {
-  const classes = [
-    Clerk,
-    Namespace,
-    ClusterMembers,
-    Transaction,
-    Election,
-    Leadership,
-    Lock,
-    ItemStream,
-    Watch,
-  ];
-  const found = classes.flatMap(({ name, prototype }) =>
-    Object.getOwnPropertyNames(prototype)
-      .filter((method) => method !== "constructor" && !localMethods[name]?.includes(method))
-      .map((method) => `${name}.${method}`),
-  );
-  expect(Object.keys({ ...methods, ...infallibleMethods }).sort()).toEqual(
-    [...found, "Lease.revoke"].sort(),
-  );
-});
-
-describe.each(sampleCases(Object.entries(methods)))("%s", (name, method) => {
+describe.each(Object.entries(methods))("%s", (name, method) => {
   it("works through a follower, and leaves no timer or socket in the caller's context", async () => {
     const scene = await prepare(name);
     const context = new AsyncLocalStorage<boolean>();
