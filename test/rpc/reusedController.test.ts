@@ -48,6 +48,12 @@ async function* rejectFirst(messages: AsyncIterable<unknown>): AsyncGenerator {
   for await (const _ of messages) yield Promise.reject(denied);
 }
 
+const rejecting: Interceptor = (next) => async (call) => {
+  const reply = await next(call);
+  if (reply.kind === "unary") return reply;
+  return { ...reply, messages: rejectFirst(reply.messages) };
+};
+
 describe.each([
   ["a channel", (channel: RpcChannel) => channel],
   ["an intercepted channel", (channel: RpcChannel) => interceptChannel(channel, passing)],
@@ -181,11 +187,6 @@ describe("a call that ends later does not change the outcome", () => {
     const { feed, port } = await startFeed();
     feed.streamEndlessly(1_000);
     const channel = openChannel(port);
-    const rejecting: Interceptor = (next) => async (call) => {
-      const reply = await next(call);
-      if (reply.kind === "unary") return reply;
-      return { ...reply, messages: rejectFirst(reply.messages) };
-    };
     const controller = new MprpcController();
     const { error } = await collect(watch(interceptChannel(channel, rejecting), controller));
     await drain(channel);
