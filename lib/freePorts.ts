@@ -1,5 +1,5 @@
 import { createServer, type Server } from "node:net";
-import { randomInt } from "./environment.js";
+import { random } from "./environment.js";
 
 /** Lowest port to allocate. Lower ports are often used by well-known services. */
 const minPort = 10_000;
@@ -10,7 +10,7 @@ export const portsEnd = 22_000;
 export async function freePorts(count: number): Promise<number[]> {
   const found = new Map<number, Server>();
   while (found.size < count) {
-    const port = randomInt(minPort, portsEnd);
+    const port = minPort + Math.floor(random() * (portsEnd - minPort));
     // A node's admin and etcd ports default to its own port plus 1,000 and 2,000.
     if ([...found.keys()].some((it) => [1_000, 2_000].includes(Math.abs(it - port)))) continue;
     const server = await listenOn(port);

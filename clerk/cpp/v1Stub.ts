@@ -4,7 +4,7 @@
  */
 
 import { noBytes, toLatin1 } from "../../lib/bytes.js";
-import { randomInt } from "../../lib/environment.js";
+import { random } from "../../lib/environment.js";
 import { Err, readErr } from "../../proto/err.js";
 import {
   OperationKind,
@@ -57,7 +57,7 @@ const sessionUnknown: KvReply = {
 /** Generates a random decimal client ID. The C++ clerk's IDs are predictable, because its generator is unseeded. */
 export function v1ClientId(): Uint8Array {
   const digits = Array.from({ length: idDigits }, (_, position) =>
-    position === 0 ? randomInt(1, 10) : randomInt(10),
+    Math.floor(position === 0 ? 1 + 9 * random() : 10 * random()),
   );
   return Buffer.from(digits.join(""), "latin1");
 }
