@@ -77,8 +77,9 @@ export function callServerStream<Req, Res>(
     channel.callStream(method, controller, request, {
       ...sink,
       onEnd() {
-        releaseRequests(request);
         sink.onEnd();
+        // Last, because it runs the application's code, which may reuse the controller.
+        releaseRequests(request);
       },
     });
   return new MessageStream(start, controller);

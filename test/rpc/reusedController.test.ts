@@ -11,6 +11,7 @@ import {
 } from "../../rpc/index.js";
 import { callUnary } from "../../rpc/stub.js";
 import { bytes } from "../support/bytes.js";
+import { echo, join, startUpload } from "./requestSupport.js";
 import { collect, get, getMethod, startFeed, texts, watch, watchMethod } from "./streamSupport.js";
 import { deferred, openChannel, settled, text } from "./support.js";
 
@@ -39,7 +40,7 @@ async function drain(channel: RpcChannel): Promise<void> {
   await settled();
 }
 
-async function* failAfterOne(): AsyncGenerator {
+async function* failAfterOne() {
   yield* texts("one");
   throw denied;
 }
@@ -124,6 +125,32 @@ describe.each([
     expect((await stream).error?.code).toBe("UNAVAILABLE");
     expect(await unary).toMatchObject({ code: "UNAVAILABLE" });
   });
+
+  test.each(["a single reply", "streamed replies"])(
+    "a failed call with %s stays failed if closing its requests starts another",
+    async (kind) => {
+      const { upload, port } = await startUpload();
+      upload.join = () => Promise.reject(denied);
+      upload.echo = failAfterOne;
+      const { channel: other } = await connect();
+      const controller = new MprpcController();
+      let isClosed = false;
+      function* requests() {
+        try {
+          for (;;) yield { Key: new Uint8Array(1_000) };
+        } finally {
+          isClosed = true;
+          other.notify(getMethod, {}, controller);
+        }
+      }
+      const channel = wrap(openChannel(port));
+      const error =
+        kind === "a single reply"
+          ? await join(channel, requests(), controller).catch((thrown: unknown) => thrown)
+          : (await collect(echo(channel, requests(), controller))).error;
+      expect([error, isClosed]).toMatchObject([{ code: denied.code }, true]);
+    },
+  );
 
   test("the caller's own reason for a cancellation is kept", async () => {
     const { channel } = await connect();
