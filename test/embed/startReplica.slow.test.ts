@@ -6,10 +6,13 @@ import { text } from "node:stream/consumers";
 import { expect, onTestFinished, test } from "vitest";
 import { Clerk } from "../../clerk/clerk.js";
 import { diagnose } from "../../cluster/admin/diagnosis/diagnosis.js";
+import { inspect } from "../../cluster/backup/inspectDirectory.js";
+import { checkKind, decodeCheck } from "../../cluster/commandHead.js";
 import { ConfigError, startReplica, type EmbedOptions } from "../../embed/index.js";
 import { CommandRejectedError } from "../../embed/machine/stateMachine.js";
 import { startNode } from "../../embed/startNode.js";
 import { asError } from "../../lib/errors.js";
+import { nodeFs } from "../../lib/files/nodeFs.js";
 import { eventually } from "../support/eventually.js";
 import { tempDir } from "../support/tempDir.js";
 import { planInstances, secret } from "./instances.js";
@@ -58,6 +61,14 @@ test("replicas serve calls that were made before they had a cluster, under which
   await expect(replica.propose(1)).rejects.toMatchObject({ code: "CLOSED" });
 });
 
+/** Whether the last Check in a node's log has the hashes of all voters. */
+async function endsWithHashes(directory: string): Promise<boolean> {
+  const { start: log } = await inspect(nodeFs, directory, { readsSnapshots: false });
+  const check = log?.entries.findLast(({ type, command }) => !type && command[0] === checkKind);
+  const hashes = check === undefined ? [] : decodeCheck(check.command).hashes;
+  return hashes.length > 0 && hashes.every(({ hash }) => hash !== 0);
+}
+
 test.each([2, 3])(
   "%d replicas that all stop for a new hash without a new version keep their data, if the advice is followed",
   async (size) => {
@@ -69,7 +80,7 @@ test.each([2, 3])(
           version,
           hash: () => (hashes++, `${build} ${stateMachine.value}`),
         });
-        const options = { ...plan, settings: { stateCheckMs: 20 }, stateMachine };
+        const options = { ...plan, settings: { stateCheckMs: 200 }, stateMachine };
         const replica = await startReplica(options);
         onTestFinished(() => replica.close());
         return { replica, stateMachine, failure: once(replica, "error") };
@@ -85,11 +96,15 @@ test.each([2, 3])(
     };
 
     const old = await Promise.all(deploy("old", 1));
-    let total = 0;
+    const add = () => old[0]!.replica.propose(1, { timeoutMs: Infinity });
+    // One command per Check, because a replay skips the Checks that are far from the end of the log.
     await eventually("hashes in the log", async () => {
-      total = await old[0]!.replica.propose(1, { timeoutMs: Infinity });
-      return hashes >= 10 * size;
+      const before = hashes;
+      await add();
+      await eventually("a Check", async () => hashes > before);
+      return endsWithHashes(path.join(plans[0]!.dataDir, "node0"));
     });
+    const total = await add();
     for (const { replica } of old) await replica.readBarrier({ timeoutMs: Infinity });
     await Promise.all(old.map(({ replica }) => replica.close()));
     await expectAllToStop("new", 1);
