@@ -225,7 +225,7 @@ describe.each(["forgedMemberFile", "wrongMemberKey"])("the remedy for %s", (reas
   ])("moves a directory only under a condition, in a cluster of $size", ({ size, links, id }) => {
     const { findings } = judge(breakLinks(createStatuses(size), links, reason));
     const { remedy } = findings.find((finding) => finding.id === id)!;
-    expect(remedy).toContain("Only if one node stays cut off while the others have a leader, move");
+    expect(remedy).toContain("Only if a node stays cut off while the others have a leader, move");
     expect(remedy).not.toContain("delete");
   });
 });
