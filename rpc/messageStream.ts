@@ -77,9 +77,10 @@ export function callServerStream<Req, Res>(
     channel.callStream(method, controller, request, {
       ...sink,
       onEnd() {
-        sink.onEnd();
-        // Last, because it runs the application's code, which may reuse the controller.
+        // Closing the requests runs the application's code, which may reuse the controller.
+        const report = controller.keepFailureFor(() => sink.onEnd());
         releaseRequests(request);
+        report();
       },
     });
   return new MessageStream(start, controller);

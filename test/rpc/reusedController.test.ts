@@ -1,6 +1,7 @@
 /** A controller reports the outcome of its latest call, and a call that has failed stays failed. */
 
 import { describe, expect, test } from "vitest";
+import { toRequestSource } from "../../rpc/client/requestSource.js";
 import {
   interceptChannel,
   MprpcController,
@@ -11,7 +12,7 @@ import {
 } from "../../rpc/index.js";
 import { callUnary } from "../../rpc/stub.js";
 import { bytes } from "../support/bytes.js";
-import { echo, join, startUpload } from "./requestSupport.js";
+import { echo, join, joinMethod, startUpload } from "./requestSupport.js";
 import { collect, get, getMethod, startFeed, texts, watch, watchMethod } from "./streamSupport.js";
 import { deferred, openChannel, settled, text } from "./support.js";
 
@@ -149,6 +150,38 @@ describe.each([
           ? await join(channel, requests(), controller).catch((thrown: unknown) => thrown)
           : (await collect(echo(channel, requests(), controller))).error;
       expect([error, isClosed]).toMatchObject([{ code: denied.code }, true]);
+    },
+  );
+
+  test.each(["a single reply", "streamed replies"])(
+    "a failed call with %s has closed its requests when the caller resumes",
+    async (kind) => {
+      const { upload, port } = await startUpload();
+      upload.join = () => Promise.reject(denied);
+      upload.echo = failAfterOne;
+      let isClosed = false;
+      async function* requests() {
+        try {
+          // Larger than the window, so that the generator is suspended at its yield.
+          for (;;) yield { Key: new Uint8Array(1_000_000) };
+        } finally {
+          isClosed = true;
+        }
+      }
+      const channel = wrap(openChannel(port));
+      let wasClosed = false;
+      try {
+        if (kind === "a single reply")
+          await callUnary<unknown, unknown>(
+            channel,
+            joinMethod,
+            toRequestSource(joinMethod, requests()),
+          );
+        else for await (const _ of echo(channel, requests()));
+      } catch {
+        wasClosed = isClosed;
+      }
+      expect(wasClosed).toBe(true);
     },
   );
 
