@@ -229,3 +229,11 @@ describe.each(["forgedMemberFile", "wrongMemberKey"])("the remedy for %s", (reas
     expect(remedy).not.toContain("delete");
   });
 });
+
+it("does not blame the only voter if its learners are cut off from it", () => {
+  const alone = { voters: [0] };
+  const links = ["0>1", "1>0", "0>2", "2>0"];
+  const nodes = breakLinks(createStatuses(3, alone, alone, alone), links, "forgedMemberFile");
+  expect(judge(nodes).ids).toContain("links-broken");
+  expect(judge(nodes).ids).not.toContain("node-cut-off");
+});
