@@ -67,6 +67,13 @@ describe.each([
     return { feed, channel };
   }
 
+  async function connectToFailingUpload(): Promise<RpcChannel> {
+    const { upload, port } = await startUpload();
+    upload.join = () => Promise.reject(denied);
+    upload.echo = failAfterOne;
+    return wrap(openChannel(port));
+  }
+
   test.each<[string, (channel: RpcChannel, controller: MprpcController) => unknown]>([
     ["a unary call", (channel, controller) => get(channel, "k", controller)],
     ["a one-way call", (channel, controller) => channel.notify(getMethod, {}, controller)],
@@ -130,9 +137,7 @@ describe.each([
   test.each(["a single reply", "streamed replies"])(
     "a failed call with %s stays failed if closing its requests starts another",
     async (kind) => {
-      const { upload, port } = await startUpload();
-      upload.join = () => Promise.reject(denied);
-      upload.echo = failAfterOne;
+      const channel = await connectToFailingUpload();
       const { channel: other } = await connect();
       const controller = new MprpcController();
       let isClosed = false;
@@ -144,7 +149,6 @@ describe.each([
           other.notify(getMethod, {}, controller);
         }
       }
-      const channel = wrap(openChannel(port));
       const error =
         kind === "a single reply"
           ? await join(channel, requests(), controller).catch((thrown: unknown) => thrown)
@@ -156,9 +160,7 @@ describe.each([
   test.each(["a single reply", "streamed replies"])(
     "a failed call with %s has closed its requests when the caller resumes",
     async (kind) => {
-      const { upload, port } = await startUpload();
-      upload.join = () => Promise.reject(denied);
-      upload.echo = failAfterOne;
+      const channel = await connectToFailingUpload();
       let isClosed = false;
       async function* requests() {
         try {
@@ -168,7 +170,6 @@ describe.each([
           isClosed = true;
         }
       }
-      const channel = wrap(openChannel(port));
       let wasClosed = false;
       try {
         if (kind === "a single reply")

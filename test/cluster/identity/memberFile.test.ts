@@ -3,9 +3,8 @@
 import { readdir, readFile, rm, writeFile } from "node:fs/promises";
 import path from "node:path";
 import { expect, test } from "vitest";
+import { MiB } from "../../../lib/bytes.js";
 import { startNodes } from "../../support/fixtures.js";
-
-const MiB = 1024 * 1024;
 
 /** Returns a stopped cluster of one node, which has no snapshot. */
 async function writeLog(mebibytes: number) {
