@@ -107,6 +107,12 @@ export function describeInvalid(name: string, option: Option<unknown>, value: un
   return `${name} is ${String(value)}; it must be ${option.expected}`;
 }
 
+/** Spread the result over the defaults, so that an option that is `undefined` keeps its default. */
+export function omitUndefined<T extends object>(options: T | undefined): T {
+  const entries = Object.entries(options ?? {}).filter(([, value]) => value !== undefined);
+  return Object.fromEntries(entries) as T;
+}
+
 export function getDefaults<T extends OptionTable>(table: T): OptionValues<T> {
   const entries = Object.entries(table).map(([name, option]) => [
     name,

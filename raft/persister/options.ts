@@ -1,7 +1,7 @@
 import { KiB, MiB } from "../../lib/bytes.js";
 import { getDefaults, integer, type OptionValues } from "../../lib/options.js";
 
-/** Options of `WalPersister`, which does not validate them. */
+/** Options of `WalPersister`. Their ranges apply only to a node's settings. */
 export const storageTable = {
   segmentBytes: integer(
     16 * MiB,
