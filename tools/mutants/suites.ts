@@ -40,6 +40,8 @@ const suites: Readonly<Record<Layer, Readonly<Record<SuiteName, readonly string[
       "test/sim/servers/retention.slow.test.ts",
       "test/raft/implausibleTerms.test.ts",
       "test/raft/raft.test.ts",
+      "test/raft/mistakes.test.ts",
+      "test/raft/applyChan.test.ts",
       "test/raft/driver/snapshotReceiver.test.ts",
     ],
   },

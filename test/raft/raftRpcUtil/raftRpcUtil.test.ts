@@ -13,7 +13,7 @@ interface Call {
   readonly timeoutMs: number | undefined;
 }
 
-function peerWith(Util: typeof RaftRpcUtil) {
+function peerWith(Util: typeof RaftRpcUtil, raft = {}) {
   const calls: Call[] = [];
   let count = 0;
   const open = (): PeerChannel => {
@@ -29,7 +29,7 @@ function peerWith(Util: typeof RaftRpcUtil) {
         void calls.push({ channel, method: name, timeoutMs }),
     };
   };
-  const peer = new Util({ host: "", port: 0 }, open);
+  const peer = new Util({ host: "", port: 0, raft }, open);
   return { peer, calls, channels: () => count };
 }
 
@@ -81,4 +81,12 @@ test("the call timeout scales with the queued bytes at the minimum bandwidth", (
     peerCallTimeoutMs,
     peerCallTimeoutMs + 10_000,
   ]);
+});
+
+test("a Raft option that is undefined has its default, and an unknown one is ignored", () => {
+  const unset = Object.fromEntries(Object.keys(raftDefaults).map((name) => [name, undefined]));
+  const given = peerWith(RaftRpcUtil, { ...unset, unknown: "1" });
+  const usual = peerWith(RaftRpcUtil);
+  for (const { peer } of [given, usual]) sendAll(peer);
+  expect(given.calls).toEqual(usual.calls);
 });
