@@ -1,9 +1,9 @@
-/** Reads the configuration of the project that contains the generated files. */
+/** Inspects the project that contains the generated files. */
 
 import { existsSync, readFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { getErrorMessage } from "../../lib/errors.js";
-import type { ModuleFormat } from "./module.js";
+import { header, type ModuleFormat } from "./module.js";
 
 /**
  * Returns the format in which Node.js loads the .js files of `directory`, or "esm" outside of a package.
@@ -27,4 +27,15 @@ export function findModuleFormat(directory: string): ModuleFormat {
 export function findNearest(directory: string, name: string): string | undefined {
   if (existsSync(join(directory, name))) return join(directory, name);
   return dirname(directory) === directory ? undefined : findNearest(dirname(directory), name);
+}
+
+/**
+ * Rejects a hand-written module. Linters and compilers strip our header, but keep the import of the runtime in the .js
+ * file. A .d.ts file may lose both, so it is checked only if it stands alone.
+ */
+export function checkReplaceable(stem: string, runtime: string): void {
+  const path = [`${stem}.js`, `${stem}.d.ts`].find((each) => existsSync(each));
+  const text = path === undefined ? "" : readFileSync(path, "utf8");
+  if (text !== "" && !text.includes(header.trim()) && !text.includes(runtime))
+    throw new Error(`${path} was not written by this command: move it, or change --out`);
 }
