@@ -60,7 +60,7 @@ export function backupCommand(machine?: Pick<DataContext, "fs" | "now">): Comman
         rpc: { streamWindowBytes: windowBytes },
       };
       if (values.node !== undefined)
-        [values, terminal] = await reachAllMembers(values, terminal, { opensStore: true });
+        values = await reachAllMembers(values, terminal, { opensStore: true });
       return withClerk(values, terminal, settings, async (clerk) => {
         const nodes = await findSources(clerk, values);
         for (const [at, node] of nodes.entries()) {

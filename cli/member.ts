@@ -119,8 +119,8 @@ export function memberCommand(
     notes,
     flags,
     subcommands,
-    async run(givenValues, operands, givenTerminal) {
-      const [values, terminal] = await reachAllMembers(givenValues, givenTerminal);
+    async run(givenValues, operands, terminal) {
+      const values = await reachAllMembers(givenValues, terminal);
       const { run } = subcommands[operands[0] as keyof typeof subcommands];
       return withClerk(values, terminal, settings, (clerk) =>
         run({ clerk, operands: operands.slice(1), values, terminal, fetchList }),

@@ -4,9 +4,13 @@ import { mkdirSync, readdirSync, renameSync } from "node:fs";
 import path from "node:path";
 import { expect, test } from "vitest";
 import { commands } from "../../cli/commands.js";
-import { planInstances, start } from "../embed/instances.js";
+import { planInstances, start, whenReady } from "../embed/instances.js";
+import { freePorts } from "../support/freePorts.js";
+import { mprpcScript } from "../support/processCluster.js";
+import { Subprocess } from "../support/subprocess.js";
 import { tempDir } from "../support/tempDir.js";
 import { runInTerminal } from "../support/terminal.js";
+import { hasTool } from "../support/tools.js";
 
 const whileRunning = [
   "kv put a 1 -f DIR",
@@ -109,4 +113,26 @@ test("no cluster is created in the dataDir of an empty instance that is running"
   await start(options);
   const run = createRunner(options.dataDir, tempDir());
   for (const line of creating) expect((await run(line)).err).toContain("is locked by");
+});
+
+test.runIf(hasTool("script")).each([
+  ["add NEW", "Node 3 was added", 4],
+  ["replace OTHER NEW", "Node 3 was added", 4],
+  ["remove OTHER", "Continue? [y/N]", 2],
+])("member %s works on a real terminal", async (line, text, count) => {
+  const instances = await planInstances(3);
+  const nodes = await Promise.all(instances.map((options) => start(options)));
+  await whenReady(nodes);
+  for (const node of nodes) node.on("error", () => {});
+  const [port] = await freePorts(1);
+  const args = line.replace("OTHER", `${nodes[2]!.id}`).replace("NEW", `127.0.0.1:${port}`);
+  const command = `${process.execPath} ${mprpcScript} member ${args} -f ${instances[0]!.dataDir}`;
+  // `script` runs the command in a pseudo-terminal.
+  const run = new Subprocess(["-qec", command, "/dev/null"], {}, "script");
+  run.child.stdout!.on("data", (chunk: string) => {
+    if (chunk.includes("[y/N]")) run.child.stdin!.write("y\r");
+  });
+  const { code, out } = await run.result();
+  expect({ code, out }).toEqual({ code: 0, out: expect.stringContaining(text) });
+  expect((await nodes[0]!.clerk.members.list()).members).toHaveLength(count);
 });
