@@ -103,6 +103,10 @@ describe("--rebuild leaves the data directory in place", () => {
     ["node0port=FREE node1ip=127.0.0.1 node1port=1 etcdPort=BUSY", "etcdPort: can't listen"],
     ["node0port=FREE", "node 0 is the only voter"],
     ["node0port=FREE node1ip=127.0.0.1 node1port=1", "node 0 is needed for a quorum"],
+    [
+      "node0port=FREE node1ip=127.0.0.1 node1port=1",
+      "with the directories of both voters. Only if other voters have a leader",
+    ],
   ])("%s", async (lines, message) => {
     const dataDir = newDataDir();
     const options = { nodeId: 0, newNodeVotes: true, segmentBytes: 65_536 };

@@ -32,9 +32,9 @@ async function restore(file: string): Promise<Plan> {
   const plan = await planInstances(3);
   const { peers, address, dataDir } = plan[0]!;
   const argv = [file, "--peers", peers.toReversed().join(), "--data-dir", dataDir];
-  expect(await expectSuccess(runInTerminal(restoreCommand, argv))).toContain(
-    `Start the instance at ${address} with ${dataDir} as its dataDir`,
-  );
+  const steps = await expectSuccess(runInTerminal(restoreCommand, argv));
+  expect(steps).toContain(`Start the instance at ${address} with ${dataDir} as its dataDir`);
+  expect(steps).toContain(`with ${address} in their peers`);
   return plan;
 }
 
@@ -43,7 +43,9 @@ async function recover(plan: Plan, survivor: number): Promise<Plan> {
   const next = plan.map((options) => ({ ...options, dataDir: `${options.dataDir}-new` }));
   const directory = path.join(plan[survivor]!.dataDir, `node${survivor}`);
   const argv = ["recover", directory, "--to", next[survivor]!.dataDir, "--yes"];
-  await expectSuccess(runInTerminal(dataCommand, argv));
+  expect(await expectSuccess(runInTerminal(dataCommand, argv))).toContain(
+    `Their peers must include ${plan[survivor]!.address},`,
+  );
   return next;
 }
 
