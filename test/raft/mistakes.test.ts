@@ -7,7 +7,7 @@ import { eventually } from "../support/eventually.js";
 import { closeAfterTest, startNodes } from "../support/fixtures.js";
 import { MemoryDisk } from "../support/memoryDisk.js";
 import { startDrivers, takeSnapshot } from "../support/raftDrivers.js";
-import { silentPeer } from "../support/raftPeers.js";
+import { followingPeer, silentPeer } from "../support/raftPeers.js";
 import { open } from "./persister/support.js";
 
 /** A node whose `init` has not been called. */
@@ -133,9 +133,10 @@ describe("init", () => {
     expect(() => init(peers as null[])).toThrow(message);
     expect(raft.isRunning).toBe(false);
     await raft.stop();
-    init();
-    await receive(1);
-    expect(raft.getState().isLeader).toBe(true);
+    // Unlike a sole voter, this node needs its election timer.
+    init([null, followingPeer()]);
+    await eventually("the node to become leader", async () => raft.getState().isLeader);
+    expect(await receive(1)).toHaveLength(1);
   });
 
   test.each([false, true])("a node has no state before it (stopped: %s)", async (isStopped) => {
