@@ -26,8 +26,8 @@ FILE is created atomically, after the data has been synced to disk and verified.
 Use "npx mprpc-raft restore" to create a new cluster from a backup. If
 authentication is enabled, backups require administrator permissions.`;
 
-const notes = `Exit codes: 0 success; 1 no node could send a backup; 2 usage error; 73 disk
-full; 74 I/O error; 130 interrupted.`;
+const notes = `Exit codes: 0 success; 1 no node could send a backup; 2 usage error; 3 stdout
+failed; 73 disk full; 74 I/O error; 130 interrupted.`;
 
 const flags = {
   "--force": "overwrite FILE",

@@ -35,7 +35,7 @@ export function findNearest(directory: string, name: string): string | undefined
  */
 export function checkReplaceable(stem: string, runtime: string): void {
   const path = [`${stem}.js`, `${stem}.d.ts`].find((each) => existsSync(each));
-  const text = path === undefined ? "" : readFileSync(path, "utf8");
+  const text = path === undefined ? "" : readFileSync(path, "utf8").trim();
   if (text !== "" && !text.includes(header.trim()) && !text.includes(runtime))
     throw new Error(`${path} was not written by this command: move it, or change --out`);
 }

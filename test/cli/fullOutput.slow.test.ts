@@ -46,11 +46,11 @@ test.each(["kv get large", "kv list --json", "kv watch large --initial"])(
   },
 );
 
-test.each(["status", "member list", "backup file", "kv --help", "call NODE list"])(
+test.each(["status", "member list", "backup file", "kv --help", "call ADDRESS list"])(
   "%s reports a full disk",
   async (line) => {
     const { host, port } = cluster.nodes[0]!;
-    const run = shell(`mprpc ${line.replace("NODE", `${host}:${port}`)} >/dev/full`);
+    const run = shell(`mprpc ${line.replace("ADDRESS", `${host}:${port}`)} >/dev/full`);
     expect(await run.result()).toMatchObject(failure("ENOSPC"));
   },
 );
