@@ -12,18 +12,21 @@ test.each([
   expect(versions.filter(([, version]) => !pattern.test(version))).toEqual([]);
 });
 
-test("every install script is denied, so that npm does not warn about it", () => {
-  const { allowScripts } = JSON.parse(readFileSync("package.json", "utf8")) as {
-    allowScripts: unknown;
-  };
-  const { packages } = JSON.parse(readFileSync("package-lock.json", "utf8")) as {
-    packages: Record<string, { hasInstallScript?: boolean }>;
-  };
-  const denied = Object.entries(packages)
-    .filter(([, { hasInstallScript }]) => hasInstallScript)
-    .map(([location]) => [location.split("node_modules/").at(-1), false]);
-  expect(allowScripts).toEqual(Object.fromEntries(denied));
-});
+test.each([".", "docs/site"])(
+  "every install script in %s is denied, so npm does not warn",
+  (dir) => {
+    const { allowScripts } = JSON.parse(readFileSync(`${dir}/package.json`, "utf8")) as {
+      allowScripts: unknown;
+    };
+    const { packages } = JSON.parse(readFileSync(`${dir}/package-lock.json`, "utf8")) as {
+      packages: Record<string, { hasInstallScript?: boolean }>;
+    };
+    const denied = Object.entries(packages)
+      .filter(([, { hasInstallScript }]) => hasInstallScript)
+      .map(([location]) => [location.split("node_modules/").at(-1), false]);
+    expect(allowScripts).toEqual(Object.fromEntries(denied));
+  },
+);
 
 const getPart = (file: string): string => file.split(/[/.]/)[0]!;
 
