@@ -9,6 +9,7 @@ import { eventually, waitTimeoutMs } from "../../support/eventually.js";
 import { createProcesses } from "../../support/fixtures.js";
 import { type Kind, type ProcessCluster } from "../../support/processCluster.js";
 import { runInTerminal, type CommandResult } from "../../support/terminal.js";
+import type { CppNode } from "./cppProcesses.js";
 import { cppStartSettings, createMixedCluster, getNodeIds } from "./mixedCluster.js";
 
 let cluster: ProcessCluster;
@@ -69,9 +70,12 @@ it("a cluster of only C++ nodes is healthy", async () => {
 
 it("advises --new-cluster for a new mixed cluster, and a restart with it elects a leader", async () => {
   cluster = await createProcesses(["js", "js", "cpp"], ["commandCodec=boost", ...cppStartSettings]);
-  for (const id of [2, 0]) cluster.start(id);
+  // A node without data asks each peer for its term only once, so it must not ask before the first campaign.
+  const cpp = cluster.start(2) as CppNode;
+  await eventually("the C++ node to campaign", async () => cpp.term > 0);
+  cluster.start(0);
   await eventually(
-    "the C++ node to campaign",
+    "node 0 to learn the term",
     async () => ((await cluster.status(0))?.term ?? 0) > 0,
   );
   cluster.start(1);
