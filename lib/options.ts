@@ -108,7 +108,7 @@ export function describeInvalid(name: string, option: Option<unknown>, value: un
 }
 
 /** Spread the result over the defaults, so that an option that is `undefined` keeps its default. */
-export function omitUndefined<T extends object>(options: T | undefined): T {
+export function omitUndefined<T>(options?: { [Name in keyof T]: T[Name] | undefined }): T {
   const entries = Object.entries(options ?? {}).filter(([, value]) => value !== undefined);
   return Object.fromEntries(entries) as T;
 }
