@@ -88,7 +88,7 @@ describe("reads that span multiple replies", () => {
   const value = Buffer.alloc(400_000, "v");
   const keys = ["a", "b", "c", "d", "e", "f"];
   const filled = async (name: string): Promise<Namespace> => {
-    const store = clerk.namespace(name);
+    const store = clerk.namespace(`${name}/`);
     for (const key of keys) await store.put(key, value);
     return store;
   };

@@ -34,7 +34,7 @@ describe("a read", () => {
     Object.entries({
       get,
       has: (clerk) => clerk.has("k"),
-      getEntry: (clerk) => clerk.namespace("k").getEntry(""),
+      getEntry: (clerk) => clerk.namespace(Buffer.from("k")).getEntry(""),
       getMany: (clerk) => clerk.getMany([...Array<string>(2_000).fill("other"), "k", "k"]),
       transaction: (clerk) => clerk.transaction().read("k").commit(),
       nearest: (clerk) => clerk.get("k", { consistency: "nearest" }),

@@ -14,7 +14,7 @@ const cluster = await startTestCluster({ nodes: 3 });
 
 // An exception in onProgress ends a watch.
 let failuresLeft = 0;
-const prototype = Object.getPrototypeOf(cluster.clerk().namespace("any"));
+const prototype = Object.getPrototypeOf(cluster.clerk().namespace("any/"));
 const { watch } = prototype;
 prototype.watch = function (key, options) {
   const onProgress = (revision) => {

@@ -115,7 +115,10 @@ test("finds the queues of every namespace, and does not mistake locks for them",
   const expected = [];
   for (const namespace of ["", "app:", "a/b/", "cron/", "locks/", "my", "é"])
     for (const name of ["cron", "queues", "mail", "mail-2"]) {
-      await new Queue(clerk.namespace(namespace), name).enqueue({}, { id: "queues/x/due/cron/y" });
+      await new Queue(clerk.namespace(Buffer.from(namespace)), name).enqueue(
+        {},
+        { id: "queues/x/due/cron/y" },
+      );
       expected.push(`${namespace} ${name} 1`);
     }
   await new Queue(clerk.namespace(Uint8Array.of(0xff)), "mail").enqueue({});
@@ -134,12 +137,12 @@ test("the retry command is shown only for plain words", async () => {
       ["", text, "1"],
       ["", "q", text],
     ] as const) {
-      const queue = await addDeadLetter(clerk.namespace(prefix), name, id);
+      const queue = await addDeadLetter(clerk.namespace(Buffer.from(prefix)), name, id);
       expect((await read()).queues).toMatchObject([{ deadLetters: [{ retryCommand: null }] }]);
       await queue.discard(id);
     }
   for (const text of ["plain", "a-1.b:c"]) {
-    await addDeadLetter(clerk.namespace(text), text, text);
+    await addDeadLetter(clerk.namespace(Buffer.from(text)), text, text);
     const { retryCommand } = (await read()).queues.flatMap((it) => it.deadLetters)[0]!;
     const script = `npx() { printf '%s\\n' "$@"; }; ${retryCommand}`;
     const args = execFileSync("sh", ["-c", script]).toString().split("\n").slice(2, -1);
