@@ -1,6 +1,6 @@
-import { describe, expect, it } from "vitest";
+import { describe, expect, expectTypeOf, it } from "vitest";
 import { minMemberRefreshMs } from "../../clerk/clusterView.js";
-import { type Clerk, type WatchEvent } from "../../clerk/index.js";
+import type { ChangeEvent, Clerk, Watch, WatchEvent, WatchOptions } from "../../clerk/index.js";
 import type { WatchStream } from "../../clerk/serverNode.js";
 import { watchSilenceMs } from "../../clerk/watch/changes.js";
 import type { WatchReply, WatchRequest } from "../../proto/keyValue.js";
@@ -148,9 +148,48 @@ describe("a watch", () => {
       await all.return();
     }));
 
+  it.each([{}, { initial: true, resets: false }])(
+    "fails if its revision has been compacted, with the options %j",
+    (options) =>
+      withWatches(async ({ clerk, model, streams }) => {
+        const events = clerk.watchRange(undefined, options);
+        const first = take(events, "initial" in options ? 2 : 1);
+        await clerk.put("a", "1");
+        expect((await first).at(-1)).toBe("put a=1@2");
+        for (let value = 0; value < 20; value++) await clerk.put("b", String(value));
+        model.store.compact(20);
+        streams.at(-1)!.fail(RpcStatus.UNAVAILABLE);
+        const { code, message } = await getFailure(events.next());
+        expect(code).toBe("COMPACTED");
+        expect(message).toMatch(/from revision 3 on.*`initial: true` or `resets: true`/);
+        expect(await events.next()).toEqual({ done: true, value: undefined });
+      }),
+  );
+
+  it("fails if an older backup is restored", () =>
+    withWatches(async ({ clerk, cluster }) => {
+      for (const value of ["1", "2", "3"]) await clerk.put("a", value);
+      const events = clerk.watch("a");
+      await events.ready();
+      cluster.restore();
+      expect((await getFailure(events.next())).code).toBe("COMPACTED");
+    }));
+
+  it("has reset events in its type only if it may receive them", () =>
+    withWatches(async ({ clerk }) => {
+      const unknown: WatchOptions = {};
+      type Changes = Watch<string, ChangeEvent<string>>;
+      expectTypeOf(clerk.watch("a")).toEqualTypeOf<Changes>();
+      expectTypeOf(clerk.watchRange(undefined, { previous: true })).toEqualTypeOf<Changes>();
+      expectTypeOf(clerk.watch("a", { initial: true })).toEqualTypeOf<Watch<string>>();
+      expectTypeOf(clerk.watchRange(undefined, { resets: true })).toEqualTypeOf<Watch<string>>();
+      expectTypeOf(clerk.watch("a", unknown)).toEqualTypeOf<Watch<string>>();
+      expectTypeOf<Changes>().toExtend<Watch<string>>();
+    }));
+
   it("resynchronizes from the current keys if its revision has been compacted", () =>
     withWatches(async ({ clerk, model, streams }) => {
-      const events = clerk.watchRange();
+      const events = clerk.watchRange(undefined, { resets: true });
       const first = take(events, 1);
       await clerk.put("a", "1");
       expect(await first).toEqual(["put a=1@2"]);
@@ -199,7 +238,7 @@ describe("a watch", () => {
         return cluster.watch(request);
       };
       for (const node of nodes) node.onWatch = restoreFirst;
-      const events = clerk.watchRange();
+      const events = clerk.watchRange(undefined, { resets: true });
       expect(await take(events, 1)).toEqual(["reset@4 b=restored,c=restored,d=restored"]);
     }));
 
