@@ -255,3 +255,57 @@ it.each<[string, (outer: Transaction, clerk: Clerk) => unknown]>([
     expect(() => second.ifAbsent("a", build)).toThrow("outer transaction");
   }),
 );
+
+describe("ifAbsent", () => {
+  const create = (steps: Transaction): Transaction =>
+    steps.ifAbsent("a/k", (nested) => nested.put("a/k", "new"));
+
+  it.each<[string, (steps: Transaction) => Transaction, string]>([
+    ["a deleted prefix", (steps) => create(steps.deleteRange({ prefix: "a/" })), "new"],
+    ["a deletion of all keys", (steps) => create(steps.deleteRange({ prefix: "" })), "new"],
+    [
+      "a range that starts at the key",
+      (steps) => create(steps.deleteRange({ from: "a/k" })),
+      "new",
+    ],
+    ["a range that ends at the key", (steps) => create(steps.deleteRange({ to: "a/k" })), "old"],
+    [
+      "a put that a range deletes",
+      (steps) => create(steps.put("a/k", "put").deleteRange({ prefix: "a/" })),
+      "new",
+    ],
+    [
+      "a put after a deleted range",
+      (steps) => create(steps.deleteRange({ prefix: "a/" }).put("a/k", "put")),
+      "put",
+    ],
+    [
+      "an ifAbsent that a range deletes",
+      (steps) => create(create(steps).deleteRange({ prefix: "a/" })),
+      "new",
+    ],
+    [
+      "a step outside of its enclosing ifAbsent",
+      (steps) => steps.delete("a/k").ifAbsent("b", (nested) => create(nested.put("b", ""))),
+      "new",
+    ],
+  ])("sees %s", (_, build, expected) =>
+    withStore(async ({ clerk }) => {
+      await clerk.put("a/k", "old");
+      await build(clerk.transaction()).commit();
+      expect(await clerk.get("a/k")).toBe(expected);
+    }),
+  );
+
+  it.each<[string, (steps: Transaction) => unknown]>([
+    ["put", (steps) => steps.put("a/k", "")],
+    ["delete", (steps) => steps.deleteRange({ prefix: "a/" })],
+  ])("is rejected if an earlier ifAbsent may or may not %s its key", (_, write) =>
+    withStore(async ({ clerk }) => {
+      const steps = clerk.transaction().ifAbsent("b", (nested) => write(nested.put("b", "")));
+      expect(() => create(steps)).toThrow('whether "a/k" exists depends on an earlier `ifAbsent`');
+      await create(steps.delete("a/k")).commit();
+      expect(await clerk.get("a/k")).toBe("new");
+    }),
+  );
+});
