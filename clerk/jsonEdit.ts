@@ -1,0 +1,76 @@
+import { attachUnknownFields, restoreUnknownFields } from "./unknownFields.js";
+
+/** Matches whole strings, so that the digits within one are not taken for a number. */
+const stringsAndNumbers = /"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.eE+-]*/g;
+
+/**
+ * One read-modify-write of JSON. Decoding loses the fields that the schema strips, and the last digits of large
+ * integers. An edit keeps the write from making that loss permanent.
+ */
+export class JsonEdit {
+  /**
+   * The edit whose value a codec is converting. Codecs are synchronous, so this also reaches a `json()` inside of an
+   * application's codec, such as one that encrypts.
+   */
+  static current: JsonEdit | undefined;
+  #mayHaveUnknownFields = false;
+  /** The stored integers that parsing has changed, by their rounded form. */
+  readonly #rounded = new Map<string, string>();
+
+  /** Calls `convert`, which encodes or decodes a value, as a part of this edit. */
+  run<Result>(convert: () => Result): Result {
+    const outer = JsonEdit.current;
+    JsonEdit.current = this;
+    try {
+      return convert();
+    } finally {
+      JsonEdit.current = outer;
+    }
+  }
+
+  /** Notes what `parsed` lacks of the JSON `stored`, and returns the value for the application. */
+  afterDecoding<Value>(stored: string, parsed: Value, hasSchema: boolean): Value {
+    if (/\d{16}/.test(stored))
+      for (const [token] of stored.matchAll(stringsAndNumbers))
+        if (isRoundedInteger(token)) this.#rounded.set(String(Number(token)), token);
+    this.#mayHaveUnknownFields ||= hasSchema;
+    return hasSchema ? (attachUnknownFields(parsed, JSON.parse(stored)) as Value) : parsed;
+  }
+
+  /**
+   * Returns the JSON to store for `value`, whose own JSON is `encoded`.
+   * @throws TypeError if it holds the rounded form of a stored integer.
+   */
+  afterEncoding(
+    value: unknown,
+    encoded: string,
+    readsTheSame: (candidate: string) => boolean,
+  ): string {
+    const whole = this.#mayHaveUnknownFields
+      ? restoreUnknownFields(encoded, value, readsTheSame)
+      : encoded;
+    if (this.#rounded.size > 0)
+      // Converting the number to a string comes too late, so a quoted form counts too.
+      for (const [token] of whole.matchAll(stringsAndNumbers))
+        this.#rejectRounded(token.replaceAll('"', ""));
+    return whole;
+  }
+
+  #rejectRounded(number: string): void {
+    const exact = this.#rounded.get(number);
+    if (exact === undefined) return;
+    throw new TypeError(
+      `the stored integer ${exact} is beyond 2^53, and would be written back as ${number}. Use a codec with a lossless JSON parser (withCodec), or have its writer store it as a string`,
+    );
+  }
+}
+
+/** Whether `token` is an integer that would be written back with another value. */
+function isRoundedInteger(token: string): boolean {
+  return /^-?\d{16,}$/.test(token) && getDigits(token) !== getDigits(String(Number(token)));
+}
+
+/** Returns the significant digits, which are the same for 1e+21 and its full form. */
+function getDigits(number: string): string {
+  return number.replace(/e.*|\./g, "").replace(/(?<!0)0+$/, "");
+}

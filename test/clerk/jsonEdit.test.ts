@@ -1,0 +1,171 @@
+/** What `update` keeps of stored JSON that its own codec can't represent. */
+
+import { inspect } from "node:util";
+import * as v from "valibot";
+import { describe, expect, test } from "vitest";
+import { z } from "zod";
+import { deleteKey, json, type Schema } from "../../clerk/index.js";
+import { withStore } from "./fakeCluster.js";
+
+/** Stores `before`, updates it through `schema`, and returns what is stored then. */
+async function update<Value>(
+  before: unknown,
+  schema: Schema<unknown, Value>,
+  change: (old: Value) => unknown,
+): Promise<unknown> {
+  let after: unknown;
+  await withStore(async ({ clerk }) => {
+    await clerk.json("").put("k", before);
+    await clerk.json("", schema).update("k", (old) => change(old!));
+    after = await clerk.json("").get("k");
+  });
+  return after;
+}
+
+describe("the fields that a schema doesn't know", () => {
+  const item = z.object({ id: z.number() });
+  const user = z.object({ name: z.string(), nick: z.string().optional(), items: z.array(item) });
+  const stored = { name: "Ada", nick: "A", plan: "pro", items: [{ id: 1, gift: true }, { id: 2 }] };
+
+  test("stay in the objects that the function spreads or returns", async () => {
+    const expected = { ...stored, name: "Grace" };
+    expect(await update(stored, user, (old) => ({ ...old, name: "Grace" }))).toEqual(expected);
+    expect(await update(stored, user, (old) => Object.assign(old, { name: "Grace" }))).toEqual(
+      expected,
+    );
+    expect(await update(stored, user.readonly(), (old) => ({ ...old }))).toEqual(stored);
+    expect(await update(stored, v.object({ name: v.string() }), (old) => old)).toEqual(stored);
+  });
+
+  test("are absent from a new object", async () => {
+    const after = await update(stored, user, ({ name, items }) => ({ name, items }));
+    expect(after).toEqual({ name: "Ada", items: stored.items });
+  });
+
+  test("don't include a known field that is removed, or an unknown one that is added", async () => {
+    const after = await update(stored, user, ({ nick: _, ...old }) => ({
+      ...old,
+      plan: "forged",
+      isAdmin: true,
+    }));
+    expect(after).toEqual({ name: "Ada", plan: "pro", items: stored.items });
+  });
+
+  test("move with their item, whether the function or the schema moves it", async () => {
+    const items = [
+      { id: 3, note: "three" },
+      { id: 1, note: "one" },
+    ];
+    const moved = await update(items, z.array(item), (old) => [{ id: 2 }, ...old.toReversed()]);
+    expect(moved).toEqual([{ id: 2 }, items[1], items[0]]);
+    const sorted = z.array(item).transform((all) => all.toSorted((a, b) => a.id - b.id));
+    expect(await update(items, sorted, (old) => [...old, { id: 2 }])).toEqual([
+      items[1],
+      { id: 2 },
+      items[0],
+    ]);
+  });
+
+  test("stay in an item that the schema normalizes", async () => {
+    const tags = z.array(z.object({ tag: z.string().trim() }));
+    const after = await update([{ tag: "a", by: "Ada" }], tags, ([old]) => [{ ...old, tag: " b" }]);
+    expect(after).toEqual([{ tag: "b", by: "Ada" }]);
+  });
+
+  test("stay in an instance of a class", async () => {
+    class Counter {
+      n;
+      constructor(n: number) {
+        this.n = n;
+      }
+    }
+    const schema = z.object({ n: z.number() }).transform(({ n }) => new Counter(n));
+    const after = await update({ n: 1, unit: "kg" }, schema, (old) => Object.assign(old, { n: 2 }));
+    expect(after).toEqual({ n: 2, unit: "kg" });
+  });
+
+  test("don't include a field that the schema renames, which would undo the update", async () => {
+    const schema = z
+      .object({ name: z.string().optional(), login: z.string().optional() })
+      .transform(({ name, login }) => ({ name: login ?? name }));
+    const after = await update({ login: "ada", plan: "pro" }, schema, (old) => ({
+      ...old,
+      name: "grace",
+    }));
+    expect(after).toEqual({ name: "grace", plan: "pro" });
+  });
+
+  test("may have any name", async () => {
+    const odd: unknown = JSON.parse('{"id":1,"__proto__":{"a":1},"constructor":2,"toJSON":3}');
+    expect(JSON.stringify(await update(odd, item, (old) => ({ ...old })))).toBe(
+      JSON.stringify(odd),
+    );
+  });
+
+  test("are hidden from logs, results and reads", () =>
+    withStore(async ({ clerk }) => {
+      await clerk.json("").put("k", { id: 1, password: "hunter2" });
+      const items = clerk.json("", item);
+      const result = await items.update("k", (old) => {
+        expect(inspect(old, { showHidden: true, depth: 9 })).not.toContain("hunter2");
+        expect([JSON.stringify(old), Object.keys(old!)]).toEqual(['{"id":1}', ["id"]]);
+        return { ...old, id: 2 };
+      });
+      for (const value of [result, await items.get("k")])
+        expect(Reflect.ownKeys(value!)).toEqual(["id"]);
+    }));
+
+  test("survive a batch of updates, and a codec that wraps json", () =>
+    withStore(async ({ clerk }) => {
+      const inner = json(item);
+      const items = clerk.withCodec({
+        encode: (value: { id: number }) => btoa(inner.encode(value) as string),
+        decode: (bytes) => inner.decode(Buffer.from(bytes.toString(), "base64")),
+      });
+      await clerk.put("k", btoa('{"id":0,"plan":"pro"}'));
+      await Promise.all([1, 2].map((n) => items.update("k", (it) => ({ ...it, id: it!.id + n }))));
+      expect(atob((await clerk.get("k"))!)).toBe('{"id":3,"plan":"pro"}');
+    }));
+});
+
+describe("a stored integer beyond 2^53", () => {
+  const stored = '{"id":1234567890123456789,"n":1}';
+  type Value = { id?: number | string; n: number };
+
+  test.each<[string, Schema<Value> | undefined, (old: Value) => Value]>([
+    ["keeps it", undefined, (old) => ({ ...old, n: 2 })],
+    ["converts it to a string", undefined, (old) => ({ ...old, id: String(old.id) })],
+    ["doesn't know it", z.object({ n: z.number() }), (old) => ({ ...old, n: 2 })],
+  ])("fails an update that %s", (_, schema, change) =>
+    withStore(async ({ clerk }) => {
+      await clerk.put("order/1", stored);
+      const failure = clerk.json("order/", schema).update("1", (old) => change(old!));
+      await expect(failure).rejects.toMatchObject({ code: "INVALID_ARGUMENT", key: "order/1" });
+      await expect(failure).rejects.toThrow(/"order\/1".*1234567890123456789.*1234567890123456800/);
+      expect(await clerk.get("order/1")).toBe(stored);
+    }),
+  );
+
+  test("may be read, replaced or deleted", () =>
+    withStore(async ({ clerk }) => {
+      const values = clerk.json<Value>("");
+      for (const key of ["a", "b", "c"]) await clerk.put(key, stored);
+      await values.update("a", () => undefined);
+      await values.update("b", (old) => ({ ...old!, id: 1 }));
+      await values.update("c", () => deleteKey);
+      expect(await clerk.getMany(["a", "b", "c"])).toEqual([stored, '{"id":1,"n":1}', undefined]);
+    }));
+
+  test.each([
+    ["that JavaScript has written", JSON.stringify(2 ** 63)],
+    ["that has a shorter form", "1500000000000000000000000"],
+    ["within a string", '"\\" 1234567890123456789 1234567890123456800"'],
+    ["within a long string", JSON.stringify(`${"\n".repeat(1_500_000)}1234567890123456789`)],
+  ])("is kept if it is one %s", (_, value) =>
+    withStore(async ({ clerk }) => {
+      await clerk.put("k", `[${value}]`);
+      const after = await clerk.json<unknown[]>("").update("k", (old) => [...old!, 1]);
+      expect(after).toEqual([JSON.parse(value), 1]);
+    }),
+  );
+});
