@@ -43,8 +43,9 @@ describe("the fields that a schema doesn't know", () => {
   });
 
   test("don't include a known field that is removed, or an unknown one that is added", async () => {
-    const after = await update(stored, user, ({ nick: _, ...old }) => ({
+    const after = await update(stored, user, (old) => ({
       ...old,
+      nick: undefined,
       plan: "forged",
       isAdmin: true,
     }));

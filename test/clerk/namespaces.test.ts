@@ -32,9 +32,10 @@ test.each(["", "a/", "a:", "a-", "a_", "a.", "a ", "a\0", "a\n", "a。", "a❤�
     }),
 );
 
+const encode = (value: string | Uint8Array) => Buffer.from(value).toString("base64");
+
 test("json rejects a view whose codec it would drop, unless withCodec(text) drops it first", () =>
   withStore(async ({ clerk }) => {
-    const encode = (value: string | Uint8Array) => Buffer.from(value).toString("base64");
     for (const codec of [
       { encode, decode: String },
       { ...text, encode },

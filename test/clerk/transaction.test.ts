@@ -256,10 +256,10 @@ it.each<[string, (outer: Transaction, clerk: Clerk) => unknown]>([
   }),
 );
 
-describe("ifAbsent", () => {
-  const create = (steps: Transaction): Transaction =>
-    steps.ifAbsent("a/k", (nested) => nested.put("a/k", "new"));
+const create = (steps: Transaction): Transaction =>
+  steps.ifAbsent("a/k", (nested) => nested.put("a/k", "new"));
 
+describe("ifAbsent", () => {
   it.each<[string, (steps: Transaction) => Transaction, string]>([
     ["a deleted prefix", (steps) => create(steps.deleteRange({ prefix: "a/" })), "new"],
     ["a deletion of all keys", (steps) => create(steps.deleteRange({ prefix: "" })), "new"],
