@@ -10,7 +10,10 @@ export interface CronRun {
   readonly startedMs: number;
   /** Absent until the job has returned, thrown or timed out. */
   readonly finishedMs?: number;
-  /** A run is interrupted if its process has died or lost its lease, and stopped if `stop` has cut it short. */
+  /**
+   * A run is interrupted if its process has died or lost its lease, or if it has used its signal and returned after the
+   * abort. It is stopped if it has thrown or hung after `stop`.
+   */
   readonly status: "running" | "succeeded" | "failed" | "interrupted" | "stopped";
   /** The host name, the process ID, and a random ID of the run. */
   readonly runner: string;

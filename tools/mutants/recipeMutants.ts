@@ -33,6 +33,22 @@ export const recipeMutants: readonly Mutant[] = [
     to: '? "finished" : "retried"',
   },
   {
+    name: "abandoned job acknowledged",
+    breaks: "a job is lost if its handler returns because of its signal",
+    layer: "jobs",
+    file: worker,
+    from: "hasUsedSignal = true;",
+    to: "",
+  },
+  {
+    name: "abandoned cron run succeeds",
+    breaks: "a run that returns because of its signal is recorded as a success",
+    layer: "jobs",
+    file: cron,
+    from: "usedSignal = ownSignal;",
+    to: "",
+  },
+  {
     name: "unfenced acknowledgment",
     breaks: "a late commit takes effect twice, or deletes a newer job with the same ID",
     layer: "jobs",
@@ -115,7 +131,7 @@ export const recipeMutants: readonly Mutant[] = [
   {
     name: "acknowledgment needs the lease",
     breaks: "a job that has finished during an outage runs again",
-    layer,
+    layer: "jobs",
     file: claim,
     from: '.compare(this.#keys.claim, "revision", "<", this.#revision + 1)',
     to: ".check(this.#keys.claim, this.#revision)",

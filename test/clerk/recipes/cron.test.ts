@@ -56,7 +56,7 @@ test.each([
 });
 
 test("runs don't overlap, and only the latest of the delayed ticks follows", async () => {
-  const { cluster, runs, record, add, getLastRun } = await setUp("0 * * * *");
+  const { cluster, runs, record, add, getLastRun } = await setUp("0 * * * *", { onError() {} });
   const slow = await add("2030-01-01T00:30Z", (tick) => (record(tick), once(tick.signal, "abort")));
   const other = await add("2030-01-01T00:30Z");
   slow.clock.advance(hour);
@@ -236,6 +236,32 @@ test.each(["obeys", "ignores"])(
   },
 );
 
+test.each([
+  ["has used its signal", "interrupted", [expect.stringContaining("returned after its signal")]],
+  ["has not used its signal", "succeeded", []],
+])("a run that %s and returns after a stop is recorded as %s", async (kind, status, errors) => {
+  const job = await startHungRun();
+  const stopped = job.task.stop();
+  if (kind === "has used its signal") job.tick.signal.addEventListener("abort", () => {});
+  job.finish();
+  await stopped;
+  expect(await job.getLastRun()).toMatchObject({ status });
+  expect(job.errors).toEqual(errors);
+});
+
+test("a run that returns because its lease is lost is recorded as interrupted", async () => {
+  const { cluster, add, getLastRun } = await setUp("0 * * * *");
+  await add("2030-01-01T00:30Z");
+  const { clerk } = await connectFragile(cluster, { clock: new ManualClock("2030-01-01T01:00Z") });
+  const { errors, onError } = collectErrors();
+  const job = ({ signal }: CronTick) =>
+    Promise.all([once(signal, "abort"), cluster.advanceTime(minute)]);
+  cron(clerk, "job", "0 * * * *", job, { ttlMs: 2_000, onError });
+  await eventually("the record", async () => (await getLastRun())?.finishedMs);
+  expect(await getLastRun()).toMatchObject({ status: "interrupted" });
+  expect(errors).toEqual([expect.stringContaining("ttlMs")]);
+});
+
 test("setting the clock during a run neither aborts it nor stops the schedule", async () => {
   const job = await startHungRun();
   for (const hours of [24, -48]) job.clock.jump(hours * hour);
@@ -305,5 +331,7 @@ test("mistakes are rejected at once", async () => {
   expect(() => cron(clerk, "a", "* * * * *", () => {}, { timezone: "UTC" } as never)).toThrow(
     "timeZone",
   );
+  for (const timeZone of ["", null, false] as never[])
+    expect(() => cron(clerk, "a", "* * * * *", () => {}, { timeZone })).toThrow("timeZone must be");
   expect(() => cron("a" as never, "a", "* * * * *", () => {})).toThrow("must be a Clerk");
 });

@@ -319,7 +319,9 @@ test("a schema checks both ends, and the commands show and repair the result", a
 /** Starts a worker whose handlers ignore their signals, and return when the test says so. */
 function workManually(queue: Queue<number>, options: Parameters<Queue["work"]>[1] = {}) {
   const runs: (Job<number> & { finish(): void })[] = [];
-  const handle = (job: Job<number>) => new Promise<void>((finish) => runs.push({ ...job, finish }));
+  // Spreading the job would read its signal.
+  const handle = (job: Job<number>) =>
+    new Promise<void>((finish) => runs.push(Object.assign(job, { finish })));
   const task = queue.work(handle, { onError() {}, ...options });
   const started = (count: number) => eventually(`${count} runs`, async () => runs.length === count);
   return { runs, task, started };

@@ -1,9 +1,10 @@
+import { once } from "node:events";
 import { expect, test } from "vitest";
-import { Queue, UnrecoverableError, type JobInfo } from "../../../clerk/recipes/index.js";
+import { Queue, UnrecoverableError, type Job, type JobInfo } from "../../../clerk/recipes/index.js";
 import { eventually } from "../../support/eventually.js";
 import { ManualClock } from "../../support/manualClock.js";
 import { withStore } from "../fakeCluster.js";
-import { startCluster } from "./support.js";
+import { collectErrors, startCluster } from "./support.js";
 
 test("jobs are deduplicated, replaced, canceled and run, and leave no keys behind", async () => {
   const clerk = (await startCluster()).clerk();
@@ -121,3 +122,24 @@ test("get finds a job that moves between its requests", () =>
     const job = await new Queue(reader.clerk, "q").get("a");
     expect(job).toMatchObject({ message: "second", state: "delayed" });
   }));
+
+test("a job stays in the queue if its handler returns because of its signal, unless it commits", async () => {
+  const clerk = (await startCluster()).clerk();
+  const queue = new Queue(clerk, "q");
+  const { errors, onError } = collectErrors();
+  const aborts: Promise<unknown>[] = [];
+  for (const id of ["gives up", "commits", "has no use for the signal"])
+    await queue.enqueue("", { id });
+  const handle = async (job: Job<unknown>): Promise<void> => {
+    const aborted = job.id === "has no use for the signal" ? aborts[0]! : once(job.signal, "abort");
+    aborts.push(aborted);
+    await aborted;
+    if (job.id === "commits") await job.commit(clerk.transaction());
+  };
+  const worker = queue.work(handle, { concurrency: 3, stopTimeoutMs: 0, onError });
+  await eventually("the runs", async () => aborts.length === 3);
+  await worker.stop();
+  expect(await queue.counts()).toMatchObject({ waiting: 1, delayed: 0, active: 0 });
+  expect(await queue.get("gives up")).toMatchObject({ attempts: 0 });
+  expect(errors).toEqual([expect.stringMatching(/gives up: .*returned after.*job.commit.*ttlMs/)]);
+});

@@ -86,10 +86,10 @@ export class JobHistory {
     check(app.clerk.clock.now() >= dueMs, `${message} started before it was due`);
     const last = runs.at(-1);
     if (profile === "deaths" || last === undefined) return;
-    // A stopping worker waits only for a limited time.
-    const isFinished = last.outcome === "returned" && !this.#mayHaveTimedOut(last);
-    if (profile === "outages" || last.abortedMs === undefined)
-      check(!isFinished, `${message} had finished, and ran again`);
+    check(
+      !hasFinished(last) || this.#mayHaveTimedOut(last),
+      `${message} had finished, and ran again`,
+    );
     if (this.#isExact)
       check(last.outcome !== "gave up", `${message} was retried after an UnrecoverableError`);
     if (profile !== "restarts" || last.abortedMs !== undefined) return;
@@ -153,8 +153,8 @@ export class JobHistory {
   checkGone({ message, state, commits, runs }: JobRecord, effects: number): void {
     const { check } = this.#context;
     check(effects <= (state === "absent" ? 0 : 1), `${message} took effect ${effects} times`);
-    const hasReturned = runs.some((run) => run.outcome === "returned" && !hasTimedOut(run));
-    if (state === "stored") check(commits ? effects === 1 : hasReturned, `${message} was lost`);
+    if (state === "stored")
+      check(commits ? effects === 1 : runs.some(hasFinished), `${message} was lost`);
   }
 
   #countChargeable(runs: readonly JobRun[]): number {
@@ -169,6 +169,11 @@ export class JobHistory {
 /** Whether a handler has reason to believe that the job is its own. */
 export function isEntitled({ app, job, endedMs }: JobRun): boolean {
   return endedMs === undefined && app.hasRunFor(0) && !job.signal.aborted;
+}
+
+/** Every handler here uses its signal, so a return after the abort does not finish the job. */
+function hasFinished({ outcome, abortedMs }: JobRun): boolean {
+  return outcome === "returned" && abortedMs === undefined;
 }
 
 function hasThrown({ outcome }: JobRun): boolean {
