@@ -1,14 +1,23 @@
 import { isUint8Array } from "node:util/types";
 import { anyAborted } from "../../lib/abortListeners.js";
+import { noBytes } from "../../lib/bytes.js";
 import { getErrorCode } from "../../lib/errors.js";
 import { performance } from "../../lib/timers.js";
-import type { CallOptions, Key, Lease, Namespace } from "../index.js";
+import {
+  bytes,
+  type CallOptions,
+  type Key,
+  type KeyValue,
+  type Lease,
+  type Namespace,
+} from "../index.js";
 import { Task, type LeasedTaskOptions, tryCleanup } from "./task.js";
 
 /**
  * Keeps `key` in the store for as long as this process runs, so that other processes can find it with a `liveMap`. If
- * the key expires or is deleted, it is written again. If another client overwrites it, that value stays. Resolves after
- * the first write. `timeoutMs` applies only to that write.
+ * the key expires or is deleted, it is written again with `value`. After a `put` or `touch`, the key keeps its new value,
+ * and is attached to the registration's lease again, unless it has another lease. Resolves after the first write.
+ * `timeoutMs` applies only to that write.
  *
  * ```ts
  * await register(clerk.json("instance/"), hostname(), { port });
@@ -50,26 +59,49 @@ export async function register<In, Out>(
     if (getErrorCode(error) !== "STORE_FULL") throw error;
     task.report(error);
   }
+  // Another client's value is written back byte for byte, whatever the codec would make of it.
+  const raw = namespace.withCodec(bytes);
+
+  /** Leaves a key with another lease alone, or two instances that register it would take it from each other forever. */
+  async function repair(
+    entry: KeyValue<Buffer> | undefined,
+    lease: Lease,
+    signal: AbortSignal,
+  ): Promise<void> {
+    if (entry === undefined) await namespace.putIfAbsent(key, value, { lease, signal });
+    else if (entry.lease === undefined)
+      await raw
+        .transaction()
+        .check(key, entry.revision)
+        .put(key, entry.value, { lease })
+        .commit({ signal });
+  }
+
   return task.repeat(async () => {
     const lease = first ?? (await namespace.lease({ ...grant, timeoutMs: Infinity }));
     const signal = anyAborted(task.signal, lease.signal);
     first = undefined;
     try {
-      for await (const event of namespace.watch(key, {
+      for await (const event of raw.watch(key, {
         initial: true,
         signal,
         timeoutMs: Infinity,
       })) {
-        const isMissing =
-          event.type === "reset" ? event.entries.length === 0 : event.type === "delete";
-        if (isMissing) await namespace.putIfAbsent(key, value, { lease, signal });
+        if (event.type === "reset") await repair(event.entries[0], lease, signal);
+        else await repair(event.type === "put" ? event : undefined, lease, signal);
       }
     } catch (error) {
       throw lease.signal.aborted ? lease.signal.reason : error;
     } finally {
-      await tryCleanup(lease.revoke());
+      const deletion = task.signal.aborted ? deleteIfUnleased(raw, key) : undefined;
+      await tryCleanup(Promise.allSettled([deletion, lease.revoke()]));
     }
   });
+}
+
+/** Covers a write just before the stop, after which the key has not been attached again. */
+function deleteIfUnleased(namespace: Namespace<Uint8Array, Buffer>, key: Key): Promise<unknown> {
+  return namespace.transaction().compare(key, "lease", "=", noBytes).delete(key).commit();
 }
 
 function copyIfBytes<Data>(data: Data): Data {

@@ -59,6 +59,14 @@ export const adapterMutants: readonly Mutant[] = [
     to: "true",
   },
   {
+    name: "registration undoes a write",
+    breaks: "attaching a key to its lease again restores an outdated value",
+    layer: "register",
+    file: "clerk/recipes/register.ts",
+    from: ".check(key, entry.revision)",
+    to: "",
+  },
+  {
     name: "registration flaps",
     breaks: "a live process leaves the directory after an outage",
     layer: "register",

@@ -90,7 +90,11 @@ const suites: Readonly<Record<Layer, Readonly<Record<SuiteName, readonly string[
     scenarios: [],
     rules: ["test/clerk/adapters/limits.test.ts", "test/clerk/adapters/expressSession.test.ts"],
   },
-  register: { seeds: [], scenarios: [], rules: ["test/clerk/recipes/register.slow.test.ts"] },
+  register: {
+    seeds: [],
+    scenarios: [],
+    rules: ["test/clerk/recipes/register.test.ts", "test/clerk/recipes/register.slow.test.ts"],
+  },
   replica: { seeds: [], scenarios: [], rules: ["test/embed/machine/stateMachine.slow.test.ts"] },
   watch: {
     seeds: ["test/kvserver/watch/seeds.slow.test.ts"],
@@ -167,7 +171,11 @@ const suites: Readonly<Record<Layer, Readonly<Record<SuiteName, readonly string[
   jobs: {
     seeds: [],
     scenarios: [],
-    rules: ["test/clerk/recipes/cron.test.ts", "test/clerk/recipes/queue.slow.test.ts"],
+    rules: [
+      "test/clerk/recipes/cron.test.ts",
+      "test/clerk/recipes/queue.test.ts",
+      "test/clerk/recipes/queue.slow.test.ts",
+    ],
   },
   recipes: { seeds: ["test/sim/recipes/"], scenarios: [], rules: [] },
   access: {
