@@ -111,3 +111,24 @@ test("the lease and the first write of a registration share one deadline", async
   });
   expect(await clerk.has("me")).toBe(false);
 });
+
+test("a binary key fails the first load, and is later reported once and skipped", async () => {
+  const clerk = (await startCluster()).clerk();
+  const { errors, onError } = collectErrors();
+  const ids = clerk.namespace("id/");
+  // Both binary keys decode to this valid one.
+  await ids.put("\ufffd", "text");
+  const map = await liveMap(ids, { onError });
+  const [first, second] = [Buffer.of(0xfe), Buffer.of(0xff)];
+  await ids.transaction().put(first, "1").put(second, "2").commit();
+  await map.waitFor((await ids.transaction().delete(first).commit()).revision);
+  expect([...map]).toEqual([["\ufffd", "text"]]);
+  // Only a reload reaches this revision.
+  await map.waitFor((await clerk.put("elsewhere", "")).revision);
+  expect([...map]).toEqual([["\ufffd", "text"]]);
+  expect(errors.filter((it) => it.includes('"\\xff" is not valid UTF-8'))).toHaveLength(1);
+  await expect(liveMap(ids)).rejects.toMatchObject({
+    code: "UNDECODABLE",
+    message: expect.stringContaining("\\xff"),
+  });
+});
