@@ -1,5 +1,6 @@
 import { once } from "node:events";
 import { expect, test } from "vitest";
+import { bytes, text } from "../../../clerk/index.js";
 import { Queue, UnrecoverableError, type Job, type JobInfo } from "../../../clerk/recipes/index.js";
 import { eventually } from "../../support/eventually.js";
 import { ManualClock } from "../../support/manualClock.js";
@@ -142,4 +143,14 @@ test("a job stays in the queue if its handler returns because of its signal, unl
   expect(await queue.counts()).toMatchObject({ waiting: 1, delayed: 0, active: 0 });
   expect(await queue.get("gives up")).toMatchObject({ attempts: 0 });
   expect(errors).toEqual([expect.stringMatching(/gives up: .*returned after.*job.commit.*ttlMs/)]);
+});
+
+test("a queue rejects a codec that it would bypass", async () => {
+  const clerk = (await startCluster()).clerk();
+  const secret = clerk.withCodec({ encode: btoa, decode: (stored) => atob(stored.toString()) });
+  for (const namespace of [secret, secret.namespace("app/")])
+    expect(() => new Queue(namespace, "q")).toThrow("withCodec(text)");
+  for (const namespace of [secret.withCodec(text), clerk.withCodec(bytes), clerk.json("")])
+    await new Queue(namespace, "q").enqueue("");
+  expect(await new Queue(clerk, "q").counts()).toMatchObject({ waiting: 3 });
 });
