@@ -1,3 +1,5 @@
+import { matchAcrossCopies } from "./errors.js";
+
 /**
  * The node has found a split brain: two versions of the cluster's data that can change independently. The evidence is a
  * running copy of its data directory, another cluster at the addresses of its peers, or a leader that contradicts a
@@ -14,5 +16,9 @@ export class SplitBrainError extends Error {
     super(
       `${evidence}. Histories can't be merged: keep the data directories of one, and move the others away (see "npx mprpc-raft docs cluster split-brain")`,
     );
+  }
+
+  static {
+    matchAcrossCopies(this, "SplitBrainError");
   }
 }

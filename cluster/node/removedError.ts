@@ -1,3 +1,4 @@
+import { matchAcrossCopies } from "../../lib/errors.js";
 import path from "node:path";
 
 /** This node was removed from the cluster. */
@@ -13,5 +14,9 @@ export class RemovedError extends Error {
     super(
       `node ${node} was removed from the cluster, or replaced by another data directory, according to its peers. Keep ${directory} until "npx mprpc-raft member list" shows that the cluster is healthy without it. To use the machine again, add it as a new node (see "npx mprpc-raft docs members adding-a-node"), or start the embedded node with an empty dataDir`,
     );
+  }
+
+  static {
+    matchAcrossCopies(this, "RemovedError");
   }
 }

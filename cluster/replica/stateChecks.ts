@@ -1,3 +1,4 @@
+import { matchAcrossCopies } from "../../lib/errors.js";
 import { noBytes } from "../../lib/bytes.js";
 import type { Environment } from "../../lib/environment.js";
 import type { Logger } from "../../lib/logger.js";
@@ -16,6 +17,10 @@ export class StateDivergedError extends Error {
   override readonly name = "StateDivergedError";
   /** Stable across releases, unlike the message. */
   readonly code = "DIVERGED";
+
+  static {
+    matchAcrossCopies(this, "StateDivergedError");
+  }
 }
 
 export interface StateChecksConfig {

@@ -1,7 +1,6 @@
 import type { Readable } from "node:stream";
 
-/** Unlike `instanceof`, it also matches the errors of another copy of this package. */
-const rejectionMark = Symbol.for("mprpc-raft CommandRejectedError");
+import { matchAcrossCopies } from "../../lib/errors.js";
 
 /** A part of a serialized state. Strings are encoded as UTF-8. */
 export type SnapshotChunk = string | Uint8Array;
@@ -17,12 +16,8 @@ export class CommandRejectedError extends Error {
   override readonly name: string = "CommandRejectedError";
 
   static {
-    Object.defineProperty(this.prototype, rejectionMark, { value: true });
+    matchAcrossCopies(this, "CommandRejectedError");
   }
-}
-
-export function isRejection(thrown: unknown): boolean {
-  return rejectionMark in Object(thrown);
 }
 
 /**

@@ -1,3 +1,4 @@
+import { matchAcrossCopies } from "../../lib/errors.js";
 import { RpcStatus } from "../status.js";
 
 /** An error that is returned to the client with the given HTTP status. */
@@ -12,6 +13,10 @@ export class HttpError extends Error {
     super(text);
     this.status = status;
     this.headers = headers;
+  }
+
+  static {
+    matchAcrossCopies(this, "HttpError");
   }
 }
 

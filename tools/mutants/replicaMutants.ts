@@ -42,7 +42,7 @@ export const replicaMutants: readonly Mutant[] = [
     breaks: "a bug in apply drops acknowledged commands",
     layer,
     file: runner,
-    from: "!isRejection(error)",
+    from: "!(error instanceof CommandRejectedError)",
     to: "false",
   },
   {
