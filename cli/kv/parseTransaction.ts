@@ -26,11 +26,10 @@ export function parseTransaction(
   const transaction: Steps = clerk.transaction();
   const reader = new Reader(notation);
   const lists = expectObject(parse(json), { if: "object", do: "object", else: "object" });
-  for (const compare of expectList(lists["if"] ?? []))
-    reader.compare(transaction, expectList(compare));
-  for (const step of expectList(lists["do"] ?? [])) reader.step(transaction, expectList(step));
+  for (const compare of getList(lists, "if")) reader.compare(transaction, expectList(compare));
+  for (const step of getList(lists, "do")) reader.step(transaction, expectList(step));
   return transaction.otherwise((steps: Steps) => {
-    for (const step of expectList(lists["else"] ?? [])) reader.step(steps, expectList(step));
+    for (const step of getList(lists, "else")) reader.step(steps, expectList(step));
     return steps;
   });
 }
@@ -78,7 +77,7 @@ class Reader {
           ? steps.delete(this.#bytes(target))
           : steps.deleteRange(this.#range(target));
       case "read": {
-        const settings = expectObject(argument ?? {}, { limit: "number", reverse: "boolean" });
+        const settings = parseReadSettings(argument);
         return typeof target === "string"
           ? steps.read(this.#bytes(target))
           : steps.readRange(this.#range(target), settings);
@@ -97,6 +96,17 @@ class Reader {
   #bytes(text: unknown): Uint8Array {
     return parseBytes(expectString(text), this.#notation);
   }
+}
+
+/** A list may be omitted, but null is what a tool such as jq writes for one that it has failed to find. */
+function getList(lists: Readonly<Record<string, unknown>>, name: string): readonly unknown[] {
+  const { [name]: list = [] } = lists;
+  if (list === null) throw new UsageError(`"${name}" must be a list, not null; for none, omit it or use []`);
+  return expectList(list);
+}
+
+function parseReadSettings(options: unknown = {}): object {
+  return expectObject(options, { limit: "number", reverse: "boolean" });
 }
 
 function parsePutSettings(options: unknown = {}): object {

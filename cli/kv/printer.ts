@@ -2,7 +2,7 @@
 
 import type { KeyValue, WatchEvent } from "../../clerk/index.js";
 import { printableJson } from "../../lib/escape.js";
-import type { Terminal } from "../commandLine.js";
+import { quotePosix, type Terminal } from "../commandLine.js";
 import { displayBytes, encodeBytes, type Notation } from "./notation.js";
 
 /** The value is undefined in keys-only listings. */
@@ -35,7 +35,7 @@ export class Printer {
 
   /** Prints `NAME=value` lines in shell assignment syntax. */
   async variables(variables: Readonly<Record<string, string>>): Promise<void> {
-    const lines = Object.entries(variables).map(([name, value]) => `${name}=${value}\n`);
+    const lines = Object.entries(variables).map(([name, value]) => `${name}=${quotePosix(value)}\n`);
     await this.#terminal.writeOut(lines.join(""));
   }
 

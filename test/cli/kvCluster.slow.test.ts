@@ -203,6 +203,11 @@ describe("txn", () => {
     ["{", /invalid JSON in transaction/],
     ["[]", /is not an object with if, do, else/],
     ['{"then": []}', /is not an object/],
+    ['{"if": null, "do": [["put", "a", "1"]]}', /"if" must be a list, not null/],
+    ['{"do": null}', /"do" must be a list, not null/],
+    ['{"else": null}', /"else" must be a list, not null/],
+    ['{"if": [null]}', /null is not a list/],
+    ['{"do": [["read", {"prefix": "a"}, null]]}', /null is not an object with limit/],
     ['{"do": [["put", "a"]]}', /nothing is not a string/],
     ['{"do": [["put", "a", "1", {"ttl": 5}]]}', /{"ttl":5} is not an object with ttlMs/],
     ['{"do": [["delete", "a", "b"]]}', /is not a step/],
@@ -214,6 +219,16 @@ describe("txn", () => {
     expect(ran).toMatchObject({ code: 2, out: "" });
     expect(ran.err).toMatch(message);
   });
+});
+
+it.each([
+  '{"if": [["null", "revision", "=", null]], "do": [["put", "null", "1"]]}',
+  '{"if": [["null", "number", "=", null]], "do": [["put", "null", "1"]]}',
+  '{"if": [["holding", "null", null]], "else": [["put", "null", "1"]]}',
+  '{"do": [["add", "null", null]]}',
+])("txn does not take null for zero in %s", async (json) => {
+  expect((await kv(["txn"], json)).err).toContain("not null");
+  expect(await clerk.get("null")).toBeUndefined();
 });
 
 describe("watch", () => {
@@ -382,6 +397,32 @@ describe("lock, elect and lease", () => {
       KV_LOCK: expect.stringMatching("^.mprpc/locks/printed/") as string,
       KV_TOKEN: expect.stringMatching(/^[0-9]+$/) as string,
     });
+  });
+
+  it("a shell reads the printed variables back exactly", async () => {
+    const name = "it's $(echo a)\t`echo b`; c\n*";
+    const running = spawnKv(["lock", name]);
+    await running.prints("KV_TOKEN=");
+    const { stdout } = await execute("sh", ["-c", `${running.out}printf %s "$KV_LOCK"`]);
+    expect(stdout).toContain(name);
+    expect(await clerk.has(stdout)).toBe(true);
+    running.child.kill("SIGINT");
+    await running.exitCode;
+  });
+
+  it.each([
+    ["lock job --", "job"],
+    ["lock --try job --", "job"],
+    ["lock -- -job --", "-job"],
+    ["lock --try -- -job --", "-job"],
+    ["elect job -1 --", "job"],
+    ["elect job -- -me --", "job"],
+  ])("%s passes all further words to the command", async (line, name) => {
+    const words = ["--namespace", "staging/", "-h", "--", "--try"];
+    const script = ["sh", "-c", 'echo "$KV_LOCK" "$@"', "sh", ...words];
+    const { code, out } = await spawnKv([...line.split(" "), ...script]).result();
+    expect(code).toBe(0);
+    expect(out).toMatch(new RegExp(`^.mprpc/\\w+/${name}/\\w+ ${words.join(" ")}\n$`));
   });
 
   it("the lock is released when stdout is closed", async () => {
