@@ -1,5 +1,5 @@
-import { matchAcrossCopies } from "../../lib/errors.js";
 import path from "node:path";
+import { matchAcrossCopies } from "../../lib/errors.js";
 
 /** This node was removed from the cluster. */
 export class RemovedError extends Error {

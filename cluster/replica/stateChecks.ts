@@ -1,6 +1,6 @@
-import { matchAcrossCopies } from "../../lib/errors.js";
 import { noBytes } from "../../lib/bytes.js";
 import type { Environment } from "../../lib/environment.js";
+import { matchAcrossCopies } from "../../lib/errors.js";
 import type { Logger } from "../../lib/logger.js";
 import { MaintenanceMethods, type mprpc } from "../../proto/index.js";
 import { nativeVersion, getVoterIds } from "../../raft/core/index.js";

@@ -1,5 +1,4 @@
 import type { Readable } from "node:stream";
-
 import { matchAcrossCopies } from "../../lib/errors.js";
 
 /** A part of a serialized state. Strings are encoded as UTF-8. */

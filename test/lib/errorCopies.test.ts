@@ -1,20 +1,22 @@
 /** A bundler or a dependency can bring a second copy of the package into a process. */
 
-import { expect, test, vi } from "vitest";
-import { kvServerRpc_Stub } from "../support/kvServerRpc.js";
-import { openChannel, startProvider } from "../rpc/support.js";
+import { createRequire } from "node:module";
+import { expect, test } from "vitest";
+import * as embed from "../../embed/index.js";
+import { HttpError } from "../../rpc/grpc/index.js";
+import { RpcError, RpcStatus } from "../../rpc/index.js";
+import { start } from "../rpc/http/support.js";
+import { startProvider } from "../rpc/support.js";
+import { requestHttp } from "../support/httpClient.js";
 
-async function loadPackage() {
-  return {
-    ...(await import("../../embed/index.js")),
-    ...(await import("../../rpc/index.js")),
-    ...(await import("../../rpc/grpc/index.js")),
-  };
-}
-
-const ours = await loadPackage();
-vi.resetModules();
-const theirs = await loadPackage();
+const ours = { ...embed, HttpError, RpcError };
+// The other copy is the last build.
+const load = createRequire(import.meta.url);
+const theirs: typeof ours = {
+  ...load("mprpc-raft"),
+  ...load("mprpc-raft/rpc"),
+  ...load("mprpc-raft/grpc"),
+};
 
 const names = [
   "ClerkError",
@@ -45,4 +47,20 @@ test("a subclass matches only its own instances", () => {
   expect(new NoFunds()).toBeInstanceOf(NoFunds);
   expect(new NoFunds()).toBeInstanceOf(ours.CommandRejectedError);
   expect(new theirs.CommandRejectedError()).not.toBeInstanceOf(NoFunds);
+});
+
+test("a handler's RpcError keeps its status", async () => {
+  const { service, stub } = await startProvider();
+  service.put = () => Promise.reject(new theirs.RpcError(RpcStatus.NOT_FOUND, "no such order"));
+  await expect(stub.PutAppend({})).rejects.toMatchObject({
+    code: "NOT_FOUND",
+    message: "no such order",
+  });
+});
+
+test("a page's HttpError keeps its status", async () => {
+  const pages = { "/order": () => Promise.reject(new theirs.HttpError(410, "gone")) };
+  const { url } = await start({}, { pages });
+  const response = await requestHttp(`${url}/order`, { version: 1, method: "GET" });
+  expect(response).toMatchObject({ status: 410, text: "gone\n" });
 });
