@@ -3,11 +3,13 @@
 import { listSchedules } from "../clerk/recipes/index.js";
 import { escapeControls, printableJson } from "../lib/escape.js";
 import { exitCodes, type Command } from "./commandLine.js";
+import { parseNamespace } from "./namespaceFlag.js";
 import { clusterFlags, withClerk } from "./openClerk.js";
 import { formatTable } from "./table.js";
 
 export const recipeFlags = {
-  "--namespace <prefix>": "the prefix of the namespace that the application uses (default: none)",
+  "--namespace <prefix>":
+    "the prefix of the namespace that the application uses, as text or hex:BYTES (default: none)",
   "--json": "print one JSON object per line",
   ...clusterFlags,
 } as const;
@@ -16,9 +18,10 @@ export const command: Command<typeof recipeFlags> = {
   name: "npx mprpc-raft cron",
   description: "Lists the cron jobs, with their next tick and their last run. Times are in UTC.",
   flags: recipeFlags,
-  run: (values, _operands, terminal) =>
-    withClerk(values, terminal, {}, async (clerk) => {
-      const schedules = await listSchedules(clerk.namespace(values.namespace ?? ""));
+  run(values, _operands, terminal) {
+    const prefix = parseNamespace(values);
+    return withClerk(values, terminal, {}, async (clerk) => {
+      const schedules = await listSchedules(clerk.namespace(prefix));
       const rows = schedules.map(({ name, expression, timeZone, nextMs, lastRun }) => [
         name,
         `${expression} (${timeZone})`,
@@ -32,7 +35,8 @@ export const command: Command<typeof recipeFlags> = {
           : formatRows(["NAME", "SCHEDULE", "NEXT", "LAST", "RESULT"], rows),
       );
       return exitCodes.done;
-    }),
+    });
+  },
 };
 
 export function formatLines(items: readonly object[]): string {

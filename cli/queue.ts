@@ -4,6 +4,7 @@ import type { Namespace } from "../clerk/index.js";
 import { listQueues, Queue, type JobInfo } from "../clerk/recipes/index.js";
 import { exitCodes, UsageError, type Command } from "./commandLine.js";
 import { formatLines, formatRows, recipeFlags } from "./cron.js";
+import { parseNamespace } from "./namespaceFlag.js";
 import { withClerk } from "./openClerk.js";
 
 const flags = { "--all": "all dead letters of the queue, instead of one", ...recipeFlags } as const;
@@ -25,8 +26,9 @@ export const command: Command<typeof flags> = {
     const isChange = action === "retry" || action === "discard";
     if (isChange && all === (id !== undefined))
       throw new UsageError("specify either an ID or --all");
+    const prefix = parseNamespace(values);
     const text = await withClerk(values, terminal, {}, async (clerk) => {
-      const namespace = clerk.namespace(values.namespace ?? "");
+      const namespace = clerk.namespace(prefix);
       if (action === "list") return list(namespace, json);
       const queue = new Queue(namespace, name);
       if (!isChange) return listDead(queue, json);

@@ -101,7 +101,8 @@ class Reader {
 /** A list may be omitted, but null is what a tool such as jq writes for one that it has failed to find. */
 function getList(lists: Readonly<Record<string, unknown>>, name: string): readonly unknown[] {
   const { [name]: list = [] } = lists;
-  if (list === null) throw new UsageError(`"${name}" must be a list, not null; for none, omit it or use []`);
+  if (list === null)
+    throw new UsageError(`"${name}" must be a list, not null; for none, omit it or use []`);
   return expectList(list);
 }
 

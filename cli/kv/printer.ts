@@ -35,7 +35,9 @@ export class Printer {
 
   /** Prints `NAME=value` lines in shell assignment syntax. */
   async variables(variables: Readonly<Record<string, string>>): Promise<void> {
-    const lines = Object.entries(variables).map(([name, value]) => `${name}=${quotePosix(value)}\n`);
+    const lines = Object.entries(variables).map(
+      ([name, value]) => `${name}=${quotePosix(value)}\n`,
+    );
     await this.#terminal.writeOut(lines.join(""));
   }
 

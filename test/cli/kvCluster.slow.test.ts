@@ -2,10 +2,13 @@ import type { SpawnOptions } from "node:child_process";
 import { readFile, writeFile } from "node:fs/promises";
 import path from "node:path";
 import { Readable } from "node:stream";
-import { afterAll, beforeAll, describe, expect, it } from "vitest";
+import { afterAll, beforeAll, describe, expect, it, onTestFinished } from "vitest";
 import type { Clerk } from "../../clerk/index.js";
+import { Queue, cron as scheduleCron, listSchedules } from "../../clerk/recipes/index.js";
 import { command as cert } from "../../cli/cert.js";
+import { command as cron } from "../../cli/cron.js";
 import { command } from "../../cli/kv.js";
+import { command as queue } from "../../cli/queue.js";
 import { planInstances, secret, start } from "../embed/instances.js";
 import { eventually } from "../support/eventually.js";
 import { InProcessCluster } from "../support/inProcessCluster.js";
@@ -231,7 +234,44 @@ it.each([
   expect(await clerk.get("null")).toBeUndefined();
 });
 
+it.each([
+  [["list"], command, /greeting +hello/],
+  [["list"], queue, /mail +1/],
+  [[], cron, /nightly/],
+])("the advice for %j reaches a namespace without a separator (%#)", async (args, each, found) => {
+  const prefix = `${each.name.split(" ").at(-1)}9`;
+  const namespace = clerk.namespace(Buffer.from(prefix));
+  await namespace.put("greeting", "hello");
+  await new Queue(namespace, "mail").enqueue(1);
+  const job = scheduleCron(namespace, "nightly", "0 0 1 1 *", () => {});
+  await eventually("the schedule", async () => (await listSchedules(namespace)).length > 0);
+  await job.stop();
+  const rejected = await runInTerminal(each, [...args, "--namespace", prefix], { env });
+  expect(rejected).toMatchObject({ code: 2, out: "" });
+  const advice = /as bytes: (--namespace \S+)/.exec(rejected.err)![1]!.split(" ");
+  expect(await outputOf(runInTerminal(each, [...args, ...advice], { env }))).toMatch(found);
+});
+
 describe("watch", () => {
+  it("prints a reset if its revision has been compacted", async () => {
+    const own = await InProcessCluster.start(1);
+    onTestFinished(() => own.close());
+    const writer = own.clerk();
+    const { revision } = await writer.put("a", "old");
+    await writer.setRetention({ maxAgeMs: 1 });
+    await eventually("the compaction", async () => {
+      await writer.put("a", "new");
+      return writer.get("a", { revision: revision + 1 }).then(
+        () => false,
+        () => true,
+      );
+    });
+    const watch = spawnKv(["watch", "a", "--json", "--from", `${revision}`, "-f", own.nodesFile]);
+    await watch.prints('"type":"reset"');
+    expect(JSON.parse(watch.out)).toMatchObject({ entries: [{ key: "a", value: "new" }] });
+    watch.child.kill("SIGINT");
+  });
+
   it("prints each change", async () => {
     const first = await clerk.put("watched/a", "1");
     const people = spawnKv(["watch", "watched/", "--prefix", "--initial"]);

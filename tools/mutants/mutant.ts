@@ -21,6 +21,7 @@ export interface Mutant extends Edit {
     | "v1"
     | "members"
     | "backup"
+    | "commandLine"
     | "store"
     | "requests"
     | "attach"

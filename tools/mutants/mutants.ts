@@ -3,6 +3,7 @@ import { adapterMutants } from "./adapterMutants.js";
 import { attachMutants } from "./attachMutants.js";
 import { batchMutants } from "./batchMutants.js";
 import { clerkMutants } from "./clerkMutants.js";
+import { commandLineMutants } from "./commandLineMutants.js";
 import { dataMutants } from "./dataMutants.js";
 import { directoryMutants } from "./directoryMutants.js";
 import { electionMutants } from "./electionMutants.js";
@@ -48,6 +49,7 @@ export const mutants: readonly Mutant[] = [
   ...dataMutants,
   ...operatorMutants,
   ...restoreMutants,
+  ...commandLineMutants,
   ...rpcMutants,
   ...http2Mutants,
   ...adapterMutants,

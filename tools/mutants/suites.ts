@@ -56,6 +56,7 @@ const suites: Readonly<Record<Layer, Readonly<Record<SuiteName, readonly string[
     scenarios: ["test/cluster/backup/restore.test.ts", "test/cli/data/recover.slow.test.ts"],
     rules: ["test/cluster/status/maintenanceService.test.ts"],
   },
+  commandLine: { seeds: [], scenarios: [], rules: ["test/cli/kv.test.ts"] },
   store: {
     seeds: ["test/kvserver/mvcc/slowReaders.slow.test.ts"],
     scenarios: ["test/kvserver/state/"],

@@ -283,5 +283,7 @@ function formatCommand(
   // A word must not start with a dash: a job with the ID "--all" would select all jobs.
   if (![...(prefix ? [prefix] : []), ...operands].every((word) => /^[\w./:][\w./:-]*$/.test(word)))
     return null;
-  return `npx mprpc-raft queue ${action} ${prefix && `--namespace ${prefix} `}${operands.join(" ")}`;
+  // The command accepts a prefix without a separator only as bytes.
+  const value = /[a-z\d]$/i.test(prefix) ? `hex:${namespace.toString("hex")}` : prefix;
+  return `npx mprpc-raft queue ${action} ${value && `--namespace ${value} `}${operands.join(" ")}`;
 }
