@@ -8,7 +8,7 @@ import { Queue, cron as scheduleCron, listSchedules } from "../../clerk/recipes/
 import { command as cert } from "../../cli/cert.js";
 import { command as cron } from "../../cli/cron.js";
 import { command } from "../../cli/kv.js";
-import { command as queue } from "../../cli/queue.js";
+import { command as queueCommand } from "../../cli/queue.js";
 import { planInstances, secret, start } from "../embed/instances.js";
 import { eventually } from "../support/eventually.js";
 import { InProcessCluster } from "../support/inProcessCluster.js";
@@ -236,7 +236,7 @@ it.each([
 
 it.each([
   [["list"], command, /greeting +hello/],
-  [["list"], queue, /mail +1/],
+  [["list"], queueCommand, /mail +1/],
   [[], cron, /nightly/],
 ])("the advice for %j reaches a namespace without a separator (%#)", async (args, each, found) => {
   const prefix = `${each.name.split(" ").at(-1)}9`;
