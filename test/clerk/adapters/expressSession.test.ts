@@ -1,4 +1,4 @@
-import { createServer, type Server } from "node:http";
+import { createServer, ServerResponse, type Server } from "node:http";
 import { promisify } from "node:util";
 import session, { Cookie, type SessionData } from "express-session";
 import { afterAll, beforeAll, describe, expect, test, vi } from "vitest";
@@ -218,6 +218,7 @@ async function startVisit(cookie: Partial<Cookie>) {
   const spies = [vi.spyOn(calls, "read"), vi.spyOn(calls, "write")];
   const touch = (data: SessionData) => promisify(store.touch.bind(store))("a", data);
   return {
+    save: (data: SessionData, id = "a") => promisify(store.set.bind(store))(id, data),
     sessions: cluster.clerk().json<SessionData>("once/"),
     count: () => spies.map(({ mock }) => mock.calls.length),
     load: async () => (await promisify(store.load.bind(store))("a"))!,
@@ -252,6 +253,19 @@ describe.each([{}, { maxAge: hourMs }])("a request with the cookie %j", (cookie)
     expect(await sessions.has("a")).toBe(false);
   });
 
+  test("saves its changes with one write, but not after a logout", async () => {
+    const { sessions, count, load, save } = await startVisit(cookie);
+    const loaded = await load();
+    await save(Object.assign(loaded, { user: "Grace" }));
+    expect(count()).toEqual([1, 1]);
+    expect(await sessions.get("a")).toMatchObject({ user: "Grace" });
+    await sessions.delete("a");
+    await save(loaded);
+    expect(await sessions.has("a")).toBe(false);
+    await save(loaded, "copy");
+    expect(await sessions.delete("copy")).toBe(true);
+  });
+
   test("renews a newer session without overwriting its data", async () => {
     const { sessions, count, load, renew } = await startVisit(cookie);
     const loaded = await load();
@@ -268,6 +282,83 @@ describe.each([{}, { maxAge: hourMs }])("a request with the cookie %j", (cookie)
     await Promise.all([await load(), await load(), await load()].map(renew));
     expect(await sessions.getEntry("a")).toMatchObject({ version: version + 1 });
   });
+});
+
+/** Returns the session that the middleware creates for a visitor without a cookie. */
+function createSession(store: ClerkStore): Promise<session.Session & SessionData> {
+  const middleware = session({ store, secret: "s", resave: false, saveUninitialized: false });
+  const request = { url: "/", headers: {} } as Parameters<typeof middleware>[0];
+  return new Promise((resolve) =>
+    middleware(request, new ServerResponse(request) as never, () => resolve(request.session)),
+  );
+}
+
+test("a new session is not saved again after a logout, even if its first save is in flight", async () => {
+  const clerk = cluster.clerk();
+  const created = await createSession(new ClerkStore(clerk, { prefix: "new/" }));
+  const [save, key] = [promisify(created.save.bind(created)), `new/${created.id}`];
+  const [, existed] = await Promise.all([save(), clerk.delete(key), save()]);
+  await save();
+  expect([existed, await clerk.has(key)]).toEqual([true, false]);
+});
+
+test("a new session is saved after its first save has failed", async () => {
+  const clerk = cluster.clerk();
+  const created = await createSession(new ClerkStore(clerk, { prefix: "new/" }));
+  const save = promisify(created.save.bind(created));
+  created.user = 1n as never;
+  await expect(save()).rejects.toThrow("BigInt");
+  created.user = "Ada";
+  await save();
+  expect(await clerk.json("new/").get(created.id)).toMatchObject({ user: "Ada" });
+});
+
+test("an object that belongs to no request can be stored again after destroy", async () => {
+  const [store, data] = [storeOf("again/"), dataOf("Ada")];
+  await store.set!("a", data);
+  await store.destroy!("a");
+  await store.set!("a", data);
+  expect(await store.get!("a")).toMatchObject({ user: "Ada" });
+});
+
+test.each([-1, hourMs / 10])(
+  "a slow response whose cookie has %i ms left does not shorten a renewed session",
+  async (leftMs) => {
+    const { sessions, load, touch } = await startVisit({ maxAge: hourMs });
+    const slow = await load();
+    await sessions.put("a", dataOf("Ada", { maxAge: hourMs }), { ttlMs: hourMs });
+    Object.assign(slow.cookie, { maxAge: leftMs, originalMaxAge: hourMs });
+    await touch(slow);
+    expect(await ttlOf("once/a")).toBeGreaterThan(hourMs / 2);
+  },
+);
+
+test("the application can shorten or end a session that another request has renewed", async () => {
+  const { sessions, load, touch } = await startVisit({ maxAge: hourMs });
+  const loaded = await load();
+  await sessions.put("a", dataOf("Ada", { maxAge: hourMs }), { ttlMs: hourMs });
+  loaded.cookie.maxAge = hourMs / 10;
+  await touch(loaded);
+  expect(await ttlOf("once/a")).toBeLessThan(hourMs / 2);
+  loaded.cookie.maxAge = 0;
+  await touch(loaded);
+  expect(await sessions.has("a")).toBe(false);
+});
+
+test("no number fails a save or a renewal", async () => {
+  const [store, clerk] = [storeOf("numbers/"), cluster.clerk()];
+  const numbers = { nan: NaN, far: Infinity };
+  for (const leftMs of [hourMs, -1]) {
+    const stored = JSON.stringify(rolling("Ada", hourMs / 2));
+    await clerk.put("numbers/a", stored.replace("{", '{"big":1234567890123456789,'));
+    const loaded = (await store.get!("a")) as object;
+    await store.set!("a", { ...loaded, ...numbers, ...rolling("Grace", leftMs) });
+    expect(await store.get!("a")).toMatchObject({ user: "Grace", nan: null, far: null });
+  }
+  const stored = JSON.stringify(rolling("Ada", hourMs / 10));
+  await clerk.put("numbers/a", stored.replace("{", '{"big":1234567890123456789,"far":1e999,'));
+  await store.touch!("a", rolling("Ada", hourMs));
+  expect(await ttlOf("numbers/a")).toBeGreaterThan(hourMs / 2);
 });
 
 test("a session that contains an Error is saved", async () => {

@@ -19,6 +19,7 @@ test("every operation of every adapter gives up during an outage", async () => {
   const cache = new KeyvClerk(clerk, options);
   const store = new ClerkStore(clerk, options);
   const expired = { cookie: { expires: new Date(1), originalMaxAge: 1 } } as SessionData;
+  const ended = { cookie: { expires: new Date(1), originalMaxAge: -1 } } as SessionData;
   const results = await Promise.allSettled([
     ...(["get", "increment", "decrement", "resetKey", "resetAll"] as const).map((it) =>
       limiter[it]("a"),
@@ -30,7 +31,7 @@ test("every operation of every adapter gives up during an outage", async () => {
     ...(["clear", "length", "all"] as const).map((it) => promisify(store[it].bind(store))()),
     ...(["get", "destroy"] as const).map((it) => promisify(store[it].bind(store))("a")),
     ...[session, expired].map((it) => promisify(store.set.bind(store))("a", it)),
-    ...[session, expired].map((it) => promisify(store.touch.bind(store))("a", it)),
+    ...[session, ended].map((it) => promisify(store.touch.bind(store))("a", it)),
   ]);
   const code = expect.stringMatching(/TIMEOUT|UNREACHABLE/);
   for (const result of results) expect(result).toMatchObject({ reason: { code } });
