@@ -47,3 +47,24 @@ test("a decrement neither creates a counter nor takes it below 0", async () => {
   await store.resetKey("ada");
   expect(await store.get("ada")).toBeUndefined();
 });
+
+test.each(["3600000", 3_599_999.5])("a windowMs of %j is used", async (asked) => {
+  const clerk = (await startCluster()).clerk();
+  const store = new RateLimitStore(clerk, { prefix: "rate-limit/" });
+  rateLimit({ windowMs: asked as number, store });
+  await store.increment("ada");
+  expect((await clerk.getEntry("rate-limit/ada"))!.ttlMs).toBeGreaterThan(windowMs / 2);
+});
+
+test.each([["1h"], [""], [0], [NaN], [Infinity], [null], [true], [windowMs, 1_000]])(
+  "every request fails if the store can't count in the window %s",
+  async (...windows) => {
+    const clerk = (await startCluster()).clerk();
+    const store = new RateLimitStore(clerk, { prefix: "rate-limit/" });
+    const logger = { error() {}, warn() {} };
+    for (const asked of windows) rateLimit({ windowMs: asked as number, store, logger });
+    for (const client of ["ada", "grace"])
+      await expect(store.increment(client)).rejects.toThrow("windowMs");
+    expect(await clerk.count()).toBe(0);
+  },
+);
