@@ -89,7 +89,12 @@ const suites: Readonly<Record<Layer, Readonly<Record<SuiteName, readonly string[
   adapters: {
     seeds: [],
     scenarios: [],
-    rules: ["test/clerk/adapters/limits.test.ts", "test/clerk/adapters/expressSession.test.ts"],
+    rules: [
+      "test/clerk/adapters/limits.test.ts",
+      "test/clerk/adapters/expressSession.test.ts",
+      "test/clerk/adapters/expressRateLimit.test.ts",
+      "test/clerk/adapters/keyv.test.ts",
+    ],
   },
   register: {
     seeds: [],
