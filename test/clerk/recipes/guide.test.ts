@@ -7,10 +7,10 @@ import { startCluster } from "./support.js";
 test("the guide's importer imports a change that was made while nobody was the leader", async () => {
   const clerk = (await startCluster()).clerk();
   const startImporter = () =>
-    evaluateGuide<Task>("recipes.md", /^const importer = .*?^}\);$/gms, "importer", {
+    evaluateGuide("recipes.md", /^const importer = .*?^}\);$/gms, "importer", {
       clerk,
       whileLeader,
-    });
+    }) as Task;
   for (const value of ["before the first leader", "during a takeover"]) {
     const { revision } = await clerk.put("source", value);
     const importer = startImporter();

@@ -10,15 +10,15 @@ interface Ledger {
   restore(data: Readable): Promise<void>;
 }
 
-const classes = evaluateGuide<Record<string, new () => Ledger>>(
+const classes = evaluateGuide(
   "state-machines.md",
   /^class (Ledger|LargeLedger) .*?^}$/gms,
   "{ Ledger, LargeLedger }",
   { createInterface, json },
-);
+) as Record<string, new () => Ledger>;
 
 function toStream(snapshot: string | Iterable<string>): Readable {
-  return Readable.from([...snapshot].map((chunk) => Buffer.from(chunk)));
+  return Readable.from(Array.from(snapshot, (chunk) => Buffer.from(chunk)));
 }
 
 // During a rolling upgrade, snapshots travel in both directions.
