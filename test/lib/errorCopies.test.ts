@@ -2,6 +2,7 @@
 
 import { createRequire } from "node:module";
 import { expect, test } from "vitest";
+import { UnrecoverableError } from "../../clerk/recipes/index.js";
 import * as embed from "../../embed/index.js";
 import { HttpError } from "../../rpc/grpc/index.js";
 import { RpcError, RpcStatus } from "../../rpc/index.js";
@@ -9,13 +10,14 @@ import { start } from "../rpc/http/support.js";
 import { startProvider } from "../rpc/support.js";
 import { requestHttp } from "../support/httpClient.js";
 
-const ours = { ...embed, HttpError, RpcError };
+const ours = { ...embed, HttpError, RpcError, UnrecoverableError };
 // The other copy is the last build.
 const load = createRequire(import.meta.url);
 const theirs: typeof ours = {
   ...load("mprpc-raft"),
   ...load("mprpc-raft/rpc"),
   ...load("mprpc-raft/grpc"),
+  ...load("mprpc-raft/recipes"),
 };
 
 const names = [
@@ -28,6 +30,7 @@ const names = [
   "SplitBrainError",
   "StateDivergedError",
   "StorageError",
+  "UnrecoverableError",
 ] as const;
 
 test.each(names)("the other copy's %s matches that class, and no other", (name) => {
