@@ -1,7 +1,8 @@
 import type { RaftEnvironment } from "../lib/environment.js";
 import type { Logger } from "../lib/logger.js";
+import { checkOptionNames, type OptionNames } from "../lib/optionNames.js";
 import type { FollowerStatus, Member, Members, PeerPolicy, SoftState } from "./core/index.js";
-import type { RaftOptions } from "./options.js";
+import { raftDefaults, type RaftOptions } from "./options.js";
 import type { RaftPeer } from "./raftPeer.js";
 
 /** Options of the `Raft` constructor. */
@@ -37,6 +38,27 @@ export interface RaftConfig {
   readonly environment?: RaftEnvironment;
   /** Receives the node's log output. Default: nothing is logged. */
   readonly log?: Logger;
+}
+
+const configNames: OptionNames<RaftConfig> = {
+  options: true,
+  noop: true,
+  peerPolicy: true,
+  knownVersion: true,
+  members: true,
+  connect: true,
+  environment: true,
+  log: true,
+};
+
+/** @throws TypeError for an unknown name. */
+export function checkRaftConfig(config: RaftConfig): void {
+  const misplaced = Object.keys(raftDefaults).find((name) => name in Object(config));
+  if (misplaced !== undefined)
+    throw new TypeError(
+      `Raft option "${misplaced}" belongs in options: new Raft({ options: { ${misplaced} } })`,
+    );
+  checkOptionNames("Raft", config, configNames);
 }
 
 /** The result of `Raft.start`. */

@@ -18,6 +18,8 @@ export interface Identity {
   readonly storageId: Uint8Array;
   /** False until the first WAL segment exists. Nothing can have been acknowledged before then. */
   readonly initialised: boolean;
+  /** The number of `peers` of a `Raft` that has no member list. 0 until such a `Raft` has used the directory. */
+  readonly peerCount: number;
 }
 
 function encodeIdentity(identity: Identity): Uint8Array {
@@ -25,6 +27,7 @@ function encodeIdentity(identity: Identity): Uint8Array {
   putU32(bytes, 12, identity.nodeId);
   bytes.set(identity.storageId, 16);
   putU32(bytes, 32, identity.initialised ? 1 : 0);
+  putU32(bytes, 36, identity.peerCount);
   return finishHeader(bytes, MAGIC);
 }
 
@@ -37,6 +40,7 @@ function decodeIdentity(bytes: Uint8Array, file: string): Identity {
     nodeId: getU32(bytes, 12),
     storageId: bytes.slice(16, 16 + storageIdBytes),
     initialised: getU32(bytes, 32) === 1,
+    peerCount: getU32(bytes, 36),
   };
 }
 

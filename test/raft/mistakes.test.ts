@@ -93,6 +93,74 @@ test.each<[string, unknown]>([
   expect(restarted.applied).toEqual(["a"]);
 });
 
+test.each<[string, (buffer: Buffer) => Iterable<Uint8Array>]>([
+  ["an array", (buffer) => [buffer]],
+  [
+    "a generator",
+    function* (buffer) {
+      yield buffer;
+    },
+  ],
+])("a snapshot from %s does not include later changes to its buffer", async (_name, toState) => {
+  const cluster = await startDrivers(1);
+  await cluster.commit("a");
+  const node = cluster.node(0);
+  const buffer = Buffer.from('["a"]');
+  const taken = node.raft.snapshot(node.lastApplied, toState(buffer));
+  buffer.write('["b"]');
+  expect(await taken).toBe(true);
+  await cluster.stop(0);
+  const restarted = await cluster.launch(0);
+  await eventually("the snapshot to be loaded", async () => restarted.installed === 1);
+  expect(restarted.applied).toEqual(["a"]);
+});
+
+describe("the number of peers", () => {
+  const peersOf = (count: number) => [null, ...Array.from({ length: count - 1 }, silentPeer)];
+
+  async function start(disk: MemoryDisk, count: number) {
+    const persister = closeAfterTest(await open(disk));
+    const raft = new Raft();
+    closeLater(() => raft.stop());
+    const applyChan = new ApplyChan(raft.options);
+    return {
+      raft,
+      persister,
+      applyChan,
+      init: (n = count) => raft.init(peersOf(n), 0, persister, applyChan),
+    };
+  }
+
+  test.each([1, 2, 5])("can't change from 3 to %i, and init can be tried again", async (count) => {
+    const disk = new MemoryDisk();
+    const first = await start(disk, 3);
+    first.init();
+    await first.raft.stop();
+    await first.persister.close();
+    const second = await start(disk, count);
+    expect(() => second.init()).toThrow(`a cluster of 3, but peers lists ${count}`);
+    second.init(3);
+    expect(second.raft.status().role).not.toBe("leader");
+  });
+
+  test("is on disk before the first entry is applied", async () => {
+    const disk = new MemoryDisk();
+    const first = await start(disk, 1);
+    let resolve!: () => void;
+    const recording = new Promise<void>((done) => (resolve = done));
+    const record = first.persister.recordPeerCount.bind(first.persister);
+    vi.spyOn(first.persister, "recordPeerCount").mockImplementation((count) =>
+      recording.then(() => record(count)!),
+    );
+    const save = vi.spyOn(first.persister, "save");
+    first.init();
+    for (let i = 0; i < 10; i++) await new Promise(setImmediate);
+    expect(save).not.toHaveBeenCalled();
+    resolve();
+    expect(await first.applyChan.popBatch()).toHaveLength(1);
+  });
+});
+
 describe("init", () => {
   const advice = "to restart, stop the Raft, close and reopen the persister";
 
@@ -171,6 +239,13 @@ describe("options", () => {
     [{ maxElectionTimeoutMs: -1 }, "must be a non-negative number, not -1"],
   ])("%o is rejected", (options, message) => {
     expect(() => create(options)).toThrow(message);
+  });
+
+  test.each<[object, string]>([
+    [{ heartbeatMs: 5 }, "new Raft({ options: { heartbeatMs } })"],
+    [{ option: {} }, 'did you mean "options"?'],
+  ])("the config %o is rejected", (config, message) => {
+    expect(() => new Raft(config)).toThrow(message);
   });
 
   test("fractions, 0 and Infinity work, although a node's settings exclude them", async () => {

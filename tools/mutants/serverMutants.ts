@@ -293,4 +293,28 @@ export const serverMutants: readonly Mutant[] = [
     from: "if (term <= ownTerm + maxTermJump) return null;",
     to: "if (ownTerm + maxTermJump > 0) return null;",
   },
+  {
+    name: "number of peers not recorded",
+    breaks: "a bare Raft that restarts with fewer peers forms its own quorum",
+    layer,
+    file: "raft/persister/storageIdentity.ts",
+    from: "putU32(bytes, 36, identity.peerCount);",
+    to: "",
+  },
+  {
+    name: "entries saved before the number of peers",
+    breaks: "after a crash, a directory has entries but accepts any number of peers",
+    layer,
+    file: "raft/raft.ts",
+    from: "this.#isRecordingPeers = true;",
+    to: "",
+  },
+  {
+    name: "snapshot buffers not copied",
+    breaks: "a snapshot includes the effects of later commands",
+    layer,
+    file: "raft/driver/snapshots.ts",
+    from: "copies.push(new Uint8Array(chunk));",
+    to: "copies.push(chunk);",
+  },
 ];

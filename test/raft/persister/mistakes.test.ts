@@ -17,6 +17,18 @@ test.each<unknown>([undefined, { me: 1 }, { nodeId: "1" }, { nodeId: NaN }])(
   },
 );
 
+test.each<[object, string]>([
+  [{ newNodeVote: true }, 'did you mean "newNodeVotes"?'],
+  [{ newNodeVotes: "false" }, 'must be true or false, not "false"'],
+  [{ clusterExists: 0 }, "must be true or false, not 0"],
+  [{ diskReserveBytes: "64MiB" }, 'must be a non-negative number, not "64MiB"'],
+])("the option %o is rejected", async (options, message) => {
+  await expect(open(new MemoryDisk(), options)).rejects.toMatchObject({
+    code: "MISUSE",
+    message: expect.stringContaining(message),
+  });
+});
+
 test("an option that is undefined has its default", async () => {
   const unset = Object.fromEntries(Object.keys(storageDefaults).map((name) => [name, undefined]));
   const persister = closeAfterTest(await open(new MemoryDisk(), unset));

@@ -27,6 +27,10 @@ export class WatchedPersister implements Persister {
     return this.#inner.recovered;
   }
 
+  recordPeerCount(count: number): Promise<void> | null {
+    return this.#inner.recordPeerCount(count);
+  }
+
   get diskSteps(): number {
     return this.#inner.diskSteps;
   }
