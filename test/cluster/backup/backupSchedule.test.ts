@@ -1,36 +1,52 @@
-import { readdir, rm, writeFile } from "node:fs/promises";
+import { readdir, writeFile } from "node:fs/promises";
 import path from "node:path";
-import { expect, test } from "vitest";
-import { BackupSchedule } from "../../../cluster/backup/backupSchedule.js";
-import { kvFormat } from "../../../kvserver/backup/kvFormat.js";
+import { expect, test, vi } from "vitest";
 import { silentLogger } from "../../../lib/logger.js";
-import { TestServer } from "../../kvserver/testServer.js";
-import { open } from "../../raft/persister/support.js";
 import { eventually } from "../../support/eventually.js";
-import { MemoryDisk } from "../../support/memoryDisk.js";
+import { startNodes } from "../../support/fixtures.js";
 import { tempDir } from "../../support/tempDir.js";
 
+/** Restarts a new store with `maxBackups=1` beside the files that `getNames` returns, and waits for a backup. */
+async function backUpBeside(getNames: (tag: string) => string[]) {
+  const [dataDir, backupDir] = [tempDir(), tempDir()];
+  const first = await startNodes(1, {}, { dataDir });
+  await first.clerk().put("a", "1");
+  const tag = first.node(0).raft.members.clusterId!.slice(-8);
+  await first.stopAll();
+  for (const name of getNames(tag)) await writeFile(path.join(backupDir, name), "old");
+  const log = { ...silentLogger, warn: vi.fn() };
+  const cluster = await startNodes(1, { backupDir, maxBackups: 1 }, { dataDir, log });
+  const { maintenance } = cluster.node(0).server;
+  await eventually("a backup", async () => maintenance.lastBackupMs > 0);
+  // Stopping waits for the pruning.
+  await cluster.stopAll();
+  const created = expect.stringMatching(new RegExp(`^node0-20\\d{6}T\\d{6}Z-${tag}\\.backup$`));
+  return { names: await readdir(backupDir), created, tag, warnings: log.warn.mock.calls };
+}
+
 test("a backup created while the clock was years ahead is replaced by the next one", async () => {
-  const backupDir = tempDir();
-  const ofFuture = "node0-20990101T000000Z.backup";
-  await writeFile(path.join(backupDir, ofFuture), "old");
-  const persister = await open(new MemoryDisk());
-  const server = new TestServer(persister);
-  await server.waitForLeadership();
-  const schedule = new BackupSchedule({
-    options: { backupDir, maxBackups: 1 },
-    format: kvFormat,
-    raft: server.raft,
-    persister,
-    maintenance: server.kvServer.maintenance,
-    log: silentLogger,
-  });
-  const names = await eventually("the next backup", async () => {
-    const found = await readdir(backupDir);
-    return !found.includes(ofFuture) && found;
-  });
-  await schedule.stop();
-  await server.stop();
-  await rm(backupDir, { recursive: true });
-  expect(names).toEqual([expect.stringMatching(/^node0-20\d{6}T\d{6}Z\.backup$/)]);
+  const { names, created } = await backUpBeside((tag) => [`node0-20990101T000000Z-${tag}.backup`]);
+  expect(names).toEqual([created]);
+});
+
+test("the backups of other clusters and of 0.1.0 are kept, reported, and delay no backup", async () => {
+  const now = new Date().toISOString().replaceAll(/[-:]|\.\d+/g, "");
+  const others = [
+    "node0-20250101T000000Z-0123abcd.backup",
+    "node0-20250102T000000Z.backup",
+    `node0-${now}-0123abcd.backup`,
+  ];
+  const ofPeer = (tag: string) => `node1-20250101T000000Z-${tag}.backup`;
+  const { names, created, tag, warnings } = await backUpBeside((own) => [
+    ...others,
+    ofPeer(own),
+    `node0-20250103T000000Z-${own}.backup`,
+  ]);
+  const kept = [...others, ofPeer(tag)];
+  expect(names).toEqual(expect.arrayContaining(kept));
+  expect(names.filter((name) => !kept.includes(name))).toEqual([created]);
+  expect(names).not.toContain(`node0-20250103T000000Z-${tag}.backup`);
+  expect(warnings.filter(([, text]) => text.includes("backupDir"))).toEqual([
+    [expect.objectContaining({ count: 3, newest: others[2] }), expect.any(String)],
+  ]);
 });

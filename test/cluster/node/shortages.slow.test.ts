@@ -215,12 +215,17 @@ test.runIf(isMainThread)(
     const backupDir = tempDir();
     const failed: string[] = [];
     const isFirst = failOnce(failed);
-    const old = "node0-20000101T000000Z.backup";
+    const dataDir = tempDir();
+    const first = await startNodes(1, {}, { dataDir });
+    await first.clerk().put("a", "1");
+    const old = `node0-20000101T000000Z-${first.node(0).raft.members.clusterId!.slice(-8)}.backup`;
+    await first.stopAll();
     fs.writeFileSync(path.join(backupDir, old), "");
     const calls = ["mkdir", "open", "readdir", "rename", "statfs", "unlink"];
     for (const name of calls)
       failFiles(name, (it) => it.startsWith(backupDir) && isFirst(`${name} ${it}`), "ENOMEM");
-    const { maintenance } = (await startNodes(1, { backupDir, maxBackups: 1 })).node(0).server;
+    const cluster = await startNodes(1, { backupDir, maxBackups: 1 }, { dataDir });
+    const { maintenance } = cluster.node(0).server;
     await eventually(
       "the next backup",
       async () => Boolean(maintenance.backupProblem) || !fs.existsSync(path.join(backupDir, old)),

@@ -1,7 +1,7 @@
 /** Online backups, including failures during the backup. */
 
 import { existsSync } from "node:fs";
-import { readdir, writeFile } from "node:fs/promises";
+import { readdir, rm, writeFile } from "node:fs/promises";
 import path from "node:path";
 import { Readable } from "node:stream";
 import { expect, test, type TestContext } from "vitest";
@@ -127,10 +127,17 @@ test("a backup to a full disk fails and leaves no file behind", async (context: 
 
 test("a node takes scheduled backups and retains the newest", async () => {
   const directory = tempDir();
-  const old = ["node0-20250101T000000Z.backup", "node0-20250102T000000Z.backup", "node7.backup"];
-  for (const name of old) await writeFile(path.join(directory, name), "old");
   const cluster = await startProcesses(1, [`backupDir=${directory}`, "maxBackups=2"]);
   const clerk = cluster.client;
+  const first = await eventually("the first backup", async () =>
+    (await readdir(directory)).find((name) => name.endsWith(".backup")),
+  );
+  await cluster.stop(0);
+  const takenOn = (day: string): string => first.replace(/\d{8}T/, `${day}T`);
+  const old = [takenOn("20250101"), takenOn("20250102"), "node7.backup"];
+  await rm(path.join(directory, first));
+  for (const name of old) await writeFile(path.join(directory, name), "old");
+  cluster.start(0);
   const made = await eventually("a new backup", async () => {
     const names = (await readdir(directory)).sort();
     return names.length === 3 && !names.includes(old[0]!) && names[1];
