@@ -4,7 +4,7 @@ import { join } from "node:path";
 import { getErrorCode } from "../../lib/errors.js";
 import { StorageError } from "../../lib/files/storageError.js";
 import { type StorageFs, withFile } from "../../lib/files/storageFs.js";
-import { EntryType, decodeMembers, type Members } from "../../raft/core/index.js";
+import { EntryType, decodeMembers, getVoterIds, type Members } from "../../raft/core/index.js";
 import {
   inspectDirectory,
   type Inspection,
@@ -139,6 +139,15 @@ export function newestSnapshot({ snapshots }: Inspection): SnapshotReport | null
 export function membersAfter({ snapshot, entries }: StartingPoint): Members | undefined {
   const entry = entries.findLast(({ type }) => type === EntryType.members);
   return entry === undefined ? snapshot?.members : decodeMembers(entry.command);
+}
+
+/** Returns true if the node is its cluster's only voter. Every entry in its log is then committed, or will be when it starts. */
+export function isSoleVoter({ start, identity }: Inspection): boolean {
+  if (start === null || start.hardState.joining === true) return false;
+  const members = membersAfter(start);
+  if (members === undefined) return false;
+  const voters = [...getVoterIds(members), ...members.oldVoters];
+  return voters.every((id) => id === identity?.nodeId);
 }
 
 async function bytesToRead(directory: string, { fs }: DataContext): Promise<number> {

@@ -27,6 +27,7 @@ import { getSampleSize } from "../../support/thorough.js";
 import { createSampleStore, type CommandOverrides, run, Store } from "./support.js";
 
 const file = "/backups/b";
+const exportSnapshot = ["export", directory, file, "--snapshot-only"];
 const hex = (part: Uint8Array): string => Buffer.from(part).toString("hex");
 
 /** An independent backup parser that follows docs/reference/storage.md. */
@@ -86,9 +87,46 @@ const pairOf = (key: string, value: string): string =>
   `${hex(latin1Bytes(key))}=${hex(latin1Bytes(value))}`;
 
 describe("export", () => {
-  test("writes the snapshot's contents and warns about newer entries", async () => {
+  /** Creates the directory of node 1, with a=1 in the snapshot and b=2 in the log after it. */
+  async function createMember(voters: number, firstId = 1): Promise<MemoryDisk> {
+    const store = await Store.create();
+    await store.setMembers(voters, firstId);
+    await store.put("a", "1");
+    await store.snapshot();
+    await store.put("b", "2");
+    await store.close();
+    return store.disk;
+  }
+
+  test("of a sole voter includes the whole log", async () => {
+    const disk = await createMember(1);
+    expect(await run(disk, ["export", directory, file])).toMatchObject({ code: 0, err: "" });
+    const { pairs } = readAsDocumented(disk.contents(file));
+    expect(pairs).toEqual([pairOf("a", "1"), pairOf("b", "2")]);
+    await run(disk, ["export", directory, file, "--force", "--snapshot-only"]);
+    expect(readAsDocumented(disk.contents(file)).pairs).toEqual([pairOf("a", "1")]);
+  });
+
+  test.each([
+    ["one of three voters", () => createMember(3)],
+    ["a node other than the sole voter", () => createMember(1, 2)],
+    ["a node that records no members", async () => (await createSampleStore()).disk],
+  ])("of %s fails if entries follow the snapshot", async (_, create) => {
+    const disk = await create();
+    const { code, err } = await run(disk, ["export", directory, file]);
+    expect(code).toBe(1);
+    expect(err).toMatch(/log entries 4 to \d.*--through-log.*--snapshot-only/);
+    expect(disk.paths()).not.toContain(file);
+  });
+
+  test("rejects --through-log together with --snapshot-only", async () => {
+    const argv = ["export", directory, file, "--through-log", "--snapshot-only"];
+    expect(await run(await createMember(1), argv)).toMatchObject({ code: 2 });
+  });
+
+  test("--snapshot-only writes the snapshot's contents and warns about newer entries", async () => {
     const { disk } = await createSampleStore();
-    const { code, out, err } = await run(disk, ["export", directory, file]);
+    const { code, out, err } = await run(disk, exportSnapshot);
     expect(code).toBe(0);
     expect(out).toMatch(
       /^\/backups\/b: 2 keys, .* as of entry 3 \(term 3\), checksum [0-9a-f]{64}\n.*data verify/,
@@ -132,19 +170,21 @@ describe("export", () => {
   test("replaces a file only with --force", async () => {
     const { disk } = await createSampleStore();
     disk.replace(file, latin1Bytes("precious"));
-    const rejected = await run(disk, ["export", directory, file]);
+    const rejected = await run(disk, exportSnapshot);
     expect(rejected).toMatchObject({ code: 1, out: "" });
     expect(rejected.err).toContain(`${file} already exists`);
     expect(disk.contents(file)).toEqual(new Uint8Array(latin1Bytes("precious")));
-    expect(await run(disk, ["export", directory, file, "--force"])).toMatchObject({ code: 0 });
+    expect(await run(disk, [...exportSnapshot, "--force"])).toMatchObject({ code: 0 });
     expect(readAsDocumented(disk.contents(file)).pairs).toHaveLength(2);
   });
 
-  test("with a corrupt log exports the snapshot but rejects --through-log", async () => {
+  test("with a corrupt log exports the snapshot only with --snapshot-only", async () => {
     const { disk } = await createSampleStore();
     const segment = `${directory}/wal-0000000000000001.log`;
     disk.edit(segment, (contents) => flip(contents, 300));
-    const snapshot = await run(disk, ["export", directory, file]);
+    const plain = await run(disk, ["export", directory, file]);
+    expect(plain).toMatchObject({ code: 1, err: expect.stringContaining("--snapshot-only") });
+    const snapshot = await run(disk, exportSnapshot);
     expect(snapshot.code).toBe(0);
     expect(snapshot.err).toContain("omits corrupt data: ");
     expect(readAsDocumented(disk.contents(file)).pairs).toHaveLength(2);
@@ -162,7 +202,7 @@ describe("export", () => {
       const before = disk.paths();
       disk.fault = (operation, at) =>
         operation === "write" && at.startsWith("/backups/") ? errno : null;
-      const { code } = await run(disk, ["export", directory, file, "--force"]);
+      const { code } = await run(disk, [...exportSnapshot, "--force"]);
       expect(code).toBe(errno === "ENOSPC" ? 73 : 74);
       expect(disk.paths()).toEqual(before);
       expect(disk.contents(file)).toEqual(new Uint8Array(latin1Bytes("precious")));
@@ -177,7 +217,7 @@ describe("export", () => {
       if (isReadBack) disk.edit(at, (contents) => flip(contents, 100));
       return null;
     };
-    const { err } = await run(disk, ["export", directory, file]);
+    const { err } = await run(disk, exportSnapshot);
     expect(err).toContain("checksum mismatch");
     expect(disk.paths()).toEqual(before);
   });
@@ -187,7 +227,7 @@ describe("export", () => {
     const before = disk.paths();
     let wasWhole = false;
     for (let polls = 1; !wasWhole; polls++) {
-      const outcome = await run(disk, ["export", directory, file], interruptedAt(polls));
+      const outcome = await run(disk, exportSnapshot, interruptedAt(polls));
       wasWhole = outcome.code === 0;
       if (wasWhole) break;
       expect(outcome).toMatchObject({ code: 130, out: "", err: "mprpc-raft: interrupted\n" });
@@ -554,6 +594,13 @@ describe("--through-log with a corrupt log", () => {
     expect(err).toContain("can't be salvaged");
     expect(err + (await run(disk, ["export", directory, file])).err).not.toContain("--through-log");
     expect(disk.paths()).not.toContain(file);
+  });
+
+  test("is never implied, even for a sole member", async () => {
+    const { disk } = await salvage({ snapshotAt: 30 });
+    const { code, err } = await run(disk, ["export", directory, `${file}2`]);
+    expect(code).toBe(1);
+    expect(err).toMatch(/--through-log.*--snapshot-only/);
   });
 
   test("blames a corrupt identity file, not the membership", async () => {

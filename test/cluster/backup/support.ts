@@ -63,9 +63,9 @@ export class Store {
   }
 
   /** Appends a membership of `count` voters. */
-  async setMembers(count: number): Promise<Members> {
+  async setMembers(count: number, firstId = 1): Promise<Members> {
     const index = ++this.#last;
-    const voters = Array.from({ length: count }, (_, at) => ({ id: at + 1, addresses: [] }));
+    const voters = Array.from({ length: count }, (_, at) => ({ id: firstId + at, addresses: [] }));
     this.#members = { ...firstMembers(voters), index };
     const command = encodeMembers(this.#members);
     await save(this.#persister, {

@@ -296,7 +296,8 @@ async function writeReplica() {
   await replica.close();
   save(dataDir, "replica");
   const file = path.join(output, "replica.backup");
-  const { code, err } = await runInTerminal(data, ["export", path.join(dataDir, "node0"), file]);
+  const argv = ["export", path.join(dataDir, "node0"), file, "--snapshot-only"];
+  const { code, err } = await runInTerminal(data, argv);
   if (code !== 0) throw new Error(err);
   return { journal: stateMachine.lines, journalBackup };
 }
