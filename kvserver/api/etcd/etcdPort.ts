@@ -29,6 +29,7 @@ import { httpRoutes } from "./httpRoutes.js";
 import { KvService } from "./kvService.js";
 import { LeaseService } from "./leaseService.js";
 import { ElectionService, LockService } from "./lockServices.js";
+import { withOutcomeErrors } from "./outcomeErrors.js";
 import { WatchService } from "./watchService.js";
 import { wrapService } from "./wrapService.js";
 
@@ -82,7 +83,8 @@ export async function openEtcdPort(
   ];
   for (const service of services)
     provider.notifyService(traceOwnService(wrapService(service, backend)));
-  provider.notifyService(traceOwnService(new KeyValueService(kvServer, kvServer.store, true)));
+  const keyValue = new KeyValueService(kvServer, kvServer.store, true);
+  provider.notifyService(traceOwnService(withOutcomeErrors(keyValue)));
   provider.notifyService(config.health);
   const pages = createHttpPages(backend, config.getMetrics, config.checkReady);
   const allowedOrigins = options.etcdCors ? options.etcdCors.split(",") : [];

@@ -32,6 +32,32 @@ test("a misspelled operation is rejected instead of becoming a put", async () =>
   expect(await post(`${kv}/Write`, { operations })).toMatch(/^400 .*unknown enum value/);
 });
 
+const put = { key: "YQ==" };
+const inUnknownSession = { clientId: btoa("0123456789abcdef"), requestId: 1, firstUnfinished: 1 };
+
+test.each([
+  ["Write", { operations: [{ ...put, lease: "YQ==" }] }, 404, "LEASE_NOT_FOUND"],
+  ["Write", { ...inUnknownSession, operations: [put] }, 400, "SESSION_EXPIRED"],
+  ["Write", { operations: [{ ...put, mustExist: true }] }, 404, "KEY_NOT_FOUND"],
+  ["Read", { reads: [put], revision: 1_000_000 }, 400, "FUTURE_REVISION"],
+])("%s of %j fails with status %i and the reason %s", async (method, body, status, reason) => {
+  const response = await post(`${kv}/${method}`, body);
+  expect(response.slice(0, 3)).toBe(`${status}`);
+  const { message, details } = JSON.parse(response.slice(4));
+  expect(message).toContain(reason);
+  expect(details[0].type).toBe("google.rpc.ErrorInfo");
+  expect(atob(details[0].value)).toContain(reason);
+});
+
+test("a false comparison and a batch report their outcomes with status 200", async () => {
+  const compares = [{ ...put, target: "VERSION", relation: "EQUAL", number: 99 }];
+  expect(await post(`${kv}/Write`, { compares, operations: [put] })).toMatch(
+    /^200 .*COMPARED_FALSE/,
+  );
+  const writes = [{ ...inUnknownSession, operations: [put] }];
+  expect(await post(`${kv}/WriteBatch`, { writes })).toMatch(/^200 .*SESSION_EXPIRED/);
+});
+
 test("only the origins in etcdCors may call", async () => {
   expect(await post(`${kv}/Read`, {}, { origin })).toMatch(/^200/);
   expect(await post(`${kv}/Read`, {}, { origin: "https://evil.example" })).toMatch(/^403/);
