@@ -75,6 +75,11 @@ const errors = {
     RpcStatus.RESOURCE_EXHAUSTED,
     "response is too large: paginate with a limit, or raise maxResultBytes",
   ],
+  // The status is not UNAVAILABLE, because etcdctl would retry that forever, without a message.
+  staleSnapshot: [
+    RpcStatus.FAILED_PRECONDITION,
+    'no leader, so this node may be missing recent writes: to save its state anyway, run "npx mprpc-raft backup --stale FILE"',
+  ],
   // The status is UNKNOWN, because clients neither retry it nor take it to mean that nothing was written.
   resultsLost: [
     RpcStatus.UNKNOWN,

@@ -30,6 +30,8 @@ const hashOptions: ResultOptions = {
 const minDbBytes = 4 * KiB;
 /** Polling interval while waiting for a leadership transfer to complete. */
 const pollMs = 5;
+/** Polling interval while waiting for a leader. */
+const leaderPollMs = 50;
 
 /** Implements etcd's `Maintenance` service. See methodRules.ts for who may call it. */
 export class MaintenanceService extends Maintenance {
@@ -117,8 +119,10 @@ export class MaintenanceService extends Maintenance {
     };
   }
 
-  /** Streams a backup file. As in etcd, a node without a leader sends the state that it has. */
+  /** Streams a backup file. Unlike in etcd, it includes every write that was acknowledged before the call. */
   override async *Snapshot(_request: object, controller: MprpcController) {
+    await this.#awaitAcknowledgedWrites(controller);
+    // The state is now recent enough, even if the leader fails.
     const parts = this.#backend.kvServer.maintenance.Backup({ allow_stale: true }, controller);
     let writer: BackupWriter | undefined;
     let leftBytes = 0;
@@ -142,6 +146,16 @@ export class MaintenanceService extends Maintenance {
     const digest = blobs.pop()!;
     yield toSnapshotResponse(Buffer.concat(blobs), 0);
     yield toSnapshotResponse(digest, 0);
+  }
+
+  /** Waits out an election, for up to `requestTimeoutMs`. */
+  async #awaitAcknowledgedWrites(controller: MprpcController): Promise<void> {
+    const { reads, options } = this.#backend.kvServer;
+    const untilMs = performance.now() + options.requestTimeoutMs;
+    while (!(await reads.tryBarrier())) {
+      if (performance.now() > untilMs || controller.isCanceled()) throw etcdError("staleSnapshot");
+      await sleep(leaderPollMs);
+    }
   }
 
   /** As in etcd, responds only after the target has become the leader. */

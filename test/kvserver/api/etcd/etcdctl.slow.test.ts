@@ -1,5 +1,6 @@
 import { spawn } from "node:child_process";
 import { randomBytes } from "node:crypto";
+import { existsSync } from "node:fs";
 import path from "node:path";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
 import { command as data } from "../../../../cli/data.js";
@@ -132,6 +133,16 @@ describe.skipIf(!hasTool("etcdctl", "version") || !hasTool("etcd"))("etcdctl", (
     expect(await runInTerminal(restore, argv)).toMatchObject({ code: 0 });
     const restored = await startNodes(1, {}, { dataDir });
     expect(await restored.get("saved")).toBe(value);
+  });
+
+  test("saves no snapshot from a node without a leader", async () => {
+    const pair = await startNodes(2, { requestTimeoutMs: 500 }, { etcd: true });
+    const follower = await pair.follower();
+    await pair.stopAll(follower);
+    const file = path.join(tempDir(), "snapshot.db");
+    const output = await etcdctl(pair.etcdAddresses[follower]!, `snapshot save ${file}`);
+    expect(output).toMatch(/FailedPrecondition.*backup --stale/);
+    expect(existsSync(file)).toBe(false);
   });
 
   test("saves a snapshot of etcd, for which mprpc-raft restore points to make-mirror", async () => {

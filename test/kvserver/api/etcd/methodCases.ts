@@ -36,6 +36,8 @@ const noUser = "3 etcdserver: user name is empty";
 const badToken = "16 etcdserver: invalid auth token";
 const denied = "7 etcdserver: permission denied";
 const noDowngrade = '12 etcdserver: not supported: Downgrade; see "npx mprpc-raft docs upgrading"';
+const noSnapshot =
+  '9 etcdserver: no leader, so this node may be missing recent writes: to save its state anyway, run "npx mprpc-raft backup --stale FILE"';
 const authFailed = "3 etcdserver: authentication failed, invalid user ID or password";
 const noLeader = "14 etcdserver: no leader";
 
@@ -294,7 +296,10 @@ export const methodCases: Readonly<Record<string, MethodCase>> = {
   Defragment: local({}, admins()),
   Hash: local({}, admins()),
   HashKV: local({}, admins()),
-  Snapshot: local({}, admins()),
+  Snapshot: {
+    ...local({}, admins()),
+    own: [{ noQuorum: admins(noSnapshot), documented: "**`Snapshot` needs a quorum**" }],
+  },
   MoveLeader: local({ targetID: 404n }, admins("9 etcdserver: not leader")),
   Downgrade: {
     request: { version: "3.6" },
