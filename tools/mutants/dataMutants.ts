@@ -140,4 +140,28 @@ export const dataMutants: readonly Mutant[] = [
     from: "this.#confirmedMs <= nowMs",
     to: "true",
   },
+  {
+    name: "failed put has status 200",
+    breaks: "an HTTP client takes a put with an expired lease for a success",
+    layer,
+    file: "kvserver/api/etcd/etcdPort.ts",
+    from: "withOutcomeErrors(keyValue)",
+    to: "keyValue",
+  },
+  {
+    name: "disk quota is an I/O error",
+    breaks: "the operator is told to replace a disk that is only over its quota",
+    layer,
+    file: "lib/files/storageError.ts",
+    from: 'isOverQuota ? "EDQUOT" : getErrorCode(cause)',
+    to: "getErrorCode(cause)",
+  },
+  {
+    name: "free space counted in bsize",
+    breaks: "a node overestimates its free space, and fills the disk",
+    layer,
+    file: "lib/files/nodeFs.ts",
+    from: "(frsize || bsize)",
+    to: "bsize",
+  },
 ];
