@@ -13,7 +13,7 @@ export class JsonEdit {
    * application's codec, such as one that encrypts.
    */
   static current: JsonEdit | undefined;
-  #mayHaveUnknownFields = false;
+  #hasUnknownFields = false;
   /** The stored integers that parsing has changed, by their rounded form. */
   readonly #rounded = new Map<string, string>();
 
@@ -33,8 +33,10 @@ export class JsonEdit {
     if (/\d{16}/.test(stored))
       for (const [token] of stored.matchAll(stringsAndNumbers))
         if (isRoundedInteger(token)) this.#rounded.set(String(Number(token)), token);
-    this.#mayHaveUnknownFields ||= hasSchema;
-    return hasSchema ? (attachUnknownFields(parsed, JSON.parse(stored)) as Value) : parsed;
+    if (!hasSchema) return parsed;
+    return attachUnknownFields(parsed, JSON.parse(stored), () => {
+      this.#hasUnknownFields = true;
+    }) as Value;
   }
 
   /**
@@ -46,7 +48,7 @@ export class JsonEdit {
     encoded: string,
     readsTheSame: (candidate: string) => boolean,
   ): string {
-    const whole = this.#mayHaveUnknownFields
+    const whole = this.#hasUnknownFields
       ? restoreUnknownFields(encoded, value, readsTheSame)
       : encoded;
     if (this.#rounded.size > 0)

@@ -6,20 +6,23 @@
 type Fields = Record<string, unknown>;
 type Field = [name: string, value: unknown];
 
-const unknownFields = Symbol("unknownFields");
-
-interface Carrier extends Fields {
-  /** A function, so that logging the object does not print values that its schema hides. */
-  [unknownFields]?: () => readonly Field[];
-}
+/** Describes the symbols. Each object has its own, so that spreading two objects into one keeps the fields of both. */
+const symbolName = "mprpc-raft.unknownFields";
 
 /**
  * Returns `parsed` with the fields that only `stored` has attached to its objects.
  * @param parsed the schema's result for `stored`.
+ * @param onFound is called for each object that has such fields.
  */
-export function attachUnknownFields(parsed: unknown, stored: unknown): unknown {
+export function attachUnknownFields(
+  parsed: unknown,
+  stored: unknown,
+  onFound: () => void,
+): unknown {
   if (Array.isArray(parsed) && Array.isArray(stored)) {
-    const items = mapWithOrigins(parsed, stored, attachUnknownFields);
+    const items = mapWithOrigins(parsed, stored, (item, origin) =>
+      attachUnknownFields(item, origin, onFound),
+    );
     return items.every((item, at) => item === parsed[at]) ? parsed : items;
   }
   if (!isRecord(parsed) || !isRecord(stored)) return parsed;
@@ -27,11 +30,15 @@ export function attachUnknownFields(parsed: unknown, stored: unknown): unknown {
   const unknown: Field[] = [];
   for (const [name, value] of Object.entries(stored)) {
     if (Object.hasOwn(parsed, name)) {
-      const attached = attachUnknownFields(parsed[name], value);
+      const attached = attachUnknownFields(parsed[name], value, onFound);
       if (!Object.is(attached, parsed[name])) added.push([name, attached]);
     } else unknown.push([name, value]);
   }
-  if (unknown.length > 0) added.push([unknownFields, () => unknown]);
+  if (unknown.length > 0) {
+    // A function, so that logging the object does not print values that its schema hides.
+    added.push([Symbol(symbolName), () => unknown]);
+    onFound();
+  }
   if (added.length === 0) return parsed;
   // A plain object may be frozen, or be a default that other keys share. An instance of a class can't be copied.
   if (isPlain(parsed)) return { ...parsed, ...Object.fromEntries(added) };
@@ -57,10 +64,17 @@ export function restoreUnknownFields(
   if (names.size === 0 || readsTheSame(whole)) return whole;
   // The schema reads a field that it strips, as when it renames one. Keeping that field would undo the update.
   const kept = new Set<string>();
-  for (const name of names) {
-    kept.add(name);
-    if (!readsTheSame(restore((it) => kept.has(it)))) kept.delete(name);
-  }
+  const keepHarmless = (group: readonly string[]): void => {
+    for (const name of group) kept.add(name);
+    if (readsTheSame(restore((it) => kept.has(it)))) return;
+    for (const name of group) kept.delete(name);
+    if (group.length === 1) return;
+    // Each attempt parses the whole value, so bisect.
+    const middle = Math.floor(group.length / 2);
+    keepHarmless(group.slice(0, middle));
+    keepHarmless(group.slice(middle));
+  };
+  keepHarmless([...names]);
   return restore((name) => kept.has(name));
 }
 
@@ -69,9 +83,15 @@ function merge(known: unknown, value: unknown, keeps: (name: string) => unknown)
     return mapWithOrigins(known, value, (item, origin) => merge(item, origin, keeps));
   if (!isRecord(known) || !isRecord(value)) return known;
   const fields = Object.entries(known).map(([name, it]) => [name, merge(it, value[name], keeps)]);
-  const unknown = value[unknownFields]?.() ?? [];
+  const unknown = getUnknownFields(value);
   const kept = unknown.filter(([name]) => !Object.hasOwn(known, name) && keeps(name));
   return Object.fromEntries([...fields, ...kept]);
+}
+
+function getUnknownFields(value: object): Field[] {
+  return Object.getOwnPropertySymbols(value)
+    .filter(({ description }) => description === symbolName)
+    .flatMap((symbol) => (Reflect.get(value, symbol) as () => Field[])());
 }
 
 /** Maps each item of a schema's result together with its input, which has another index if the schema sorts or filters. */
@@ -80,24 +100,38 @@ function mapWithOrigins(
   inputs: readonly unknown[],
   map: (result: unknown, input: unknown) => unknown,
 ): unknown[] {
-  return results.map((result, at) => {
-    if (!isRecord(result) || isSimilar(result, inputs[at])) return map(result, inputs[at]);
-    const atSameIndex = results.length === inputs.length ? inputs[at] : undefined;
-    return map(result, inputs.find((input) => isSimilar(result, input)) ?? atSameIndex);
+  const origins = results.map((result, at) => {
+    const input = inputs[at];
+    return isObject(result) && isObject(input) && isSimilar(result, input) ? input : undefined;
   });
+  const unused = inputs.filter((input, at) => isObject(input) && origins[at] === undefined);
+  const changed: number[] = [];
+  for (const [at, result] of results.entries()) {
+    if (!isObject(result) || origins[at] !== undefined) continue;
+    const found = unused.findIndex((input) => isSimilar(result, input));
+    if (found === -1) changed.push(at);
+    else origins[at] = unused.splice(found, 1)[0] as Fields;
+  }
+  // The schema has normalized these items, so only their order identifies them.
+  if (changed.length === unused.length)
+    for (const [nth, at] of changed.entries()) origins[at] = unused[nth] as Fields;
+  return results.map((result, at) => map(result, origins[at]));
 }
 
-/** Whether no string or number differs between the fields that both objects have. */
-function isSimilar(result: Fields, input: unknown): boolean {
-  if (!isRecord(input)) return false;
-  return Object.keys(result).every((name) => {
-    const [a, b] = [result[name], input[name]];
-    return a === b || typeof a !== typeof b || typeof a === "object";
-  });
+/** Whether no string, number or boolean differs between the fields that both values have, at any depth. */
+function isSimilar(result: unknown, input: unknown): boolean {
+  if (result === input) return true;
+  if (!isObject(result) || !isObject(input))
+    return typeof result !== typeof input || typeof result === "object";
+  return Object.keys(result).every((name) => isSimilar(result[name], input[name]));
 }
 
-function isRecord(value: unknown): value is Carrier {
-  return typeof value === "object" && value !== null && !Array.isArray(value);
+function isObject(value: unknown): value is Fields {
+  return typeof value === "object" && value !== null;
+}
+
+function isRecord(value: unknown): value is Fields {
+  return isObject(value) && !Array.isArray(value);
 }
 
 /** Also recognizes the objects of another realm. */

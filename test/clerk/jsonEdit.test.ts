@@ -67,6 +67,39 @@ describe("the fields that a schema doesn't know", () => {
     ]);
   });
 
+  test("stay with a sorted item that differs only in a nested field, or in no known one", async () => {
+    const sorted = z
+      .array(z.object({ owner: item }))
+      .transform((all) => all.toSorted((a, b) => a.owner.id - b.owner.id));
+    const cards = [3, 3, 3, 4].map((id, at) => ({ owner: { id }, card: at }));
+    const added = [{ owner: { id: 1 } }, { owner: { id: 2 } }];
+    const after = await update(cards, sorted, (old) => [...old, ...added]);
+    expect(after).toHaveLength(6);
+    expect(after).toEqual(expect.arrayContaining([...added, ...cards]));
+  });
+
+  test("stay in both objects that are spread into one", async () => {
+    const schema = z.object({ id: z.number(), draft: item.optional() });
+    const before = { id: 1, plan: "pro", color: "red", draft: { id: 2, color: "blue" } };
+    const after = await update(before, schema, ({ draft, ...old }) => ({ ...old, ...draft }));
+    expect(after).toEqual({ id: 2, plan: "pro", color: "blue" });
+  });
+
+  test("are not tried one by one if the schema reads one of them", async () => {
+    let parses = 0;
+    const schema = z
+      .object({ name: z.string().optional(), login: z.string().optional() })
+      .refine(() => ++parses)
+      .transform(({ name, login }) => ({ name: login ?? name }));
+    const others = Object.fromEntries(Array.from({ length: 1_000 }, (_, n) => [`field${n}`, n]));
+    const after = await update({ login: "ada", ...others }, schema, (old) => ({
+      ...old,
+      name: "grace",
+    }));
+    expect(after).toEqual({ name: "grace", ...others });
+    expect(parses).toBeLessThan(100);
+  });
+
   test("stay in an item that the schema normalizes", async () => {
     const tags = z.array(z.object({ tag: z.string().trim() }));
     const after = await update([{ tag: "a", by: "Ada" }], tags, ([old]) => [{ ...old, tag: " b" }]);

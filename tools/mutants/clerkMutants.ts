@@ -299,7 +299,7 @@ export const clerkMutants: readonly Mutant[] = [
     breaks: "an old instance erases the fields of a newer schema",
     layer,
     file: "clerk/jsonEdit.ts",
-    from: "this.#mayHaveUnknownFields ||= hasSchema;",
+    from: "this.#hasUnknownFields = true;",
     to: "",
   },
   {
