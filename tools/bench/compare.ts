@@ -81,7 +81,7 @@ async function start(checkout: string, isWatched = false): Promise<Side> {
   const clerk = await retry(async () => new Clerk(nodesFile));
   await runAll(keys.length, (n) => clerk.put(keys[n]!, value));
   // The watch fails when the Clerk is closed.
-  if (isWatched) takeAll(clerk.watchRange()).catch(() => {});
+  if (isWatched) takeAll(clerk.watchRange(undefined, { resets: true })).catch(() => {});
 
   const provider = new RpcProvider();
   provider.notifyService(new HealthService());
