@@ -24,6 +24,7 @@ export {
   checkDepth,
   checkGroupEnded,
   checkRequired,
+  checkTwin,
   checkWellKnown,
   defineEnum,
   isSet,
@@ -38,6 +39,7 @@ export {
   checkMessage,
   selectMember,
 } from "./protobuf/checks.js";
+export { keepUndeclared, keepUnknown } from "./protobuf/unknownFields.js";
 export type { JsonValue } from "./protobuf/conversions.js";
 
 // Generated code refers to no global, because a message or service may have the same name.

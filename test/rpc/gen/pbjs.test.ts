@@ -33,7 +33,8 @@ const files = {
 beforeAll(async () => {
   protos.write(files);
   const paths = Object.keys(files).map((name) => protos.path(name));
-  await protos.generate("ours", ...paths);
+  // pbjs discards unknown fields.
+  await protos.generate("ours", "--discard-unknown", ...paths);
   const options = "--target static-module --wrap esm --keep-case --no-convert --no-verify";
   const output = await promisify(pbjs.main)([...options.split(" "), ...paths]);
   protos.write({ "theirs/messages.js": output! });

@@ -43,6 +43,12 @@ export class Protos {
 
 export type AnyMessage = Record<string, unknown>;
 
+export interface MessageClass {
+  create(properties: unknown): AnyMessage;
+  encode(message: unknown): { finish(): Uint8Array };
+  decode(bytes: Uint8Array): AnyMessage;
+}
+
 export function getCodec(services: Record<string, unknown>, name: string): NamedCodec<AnyMessage> {
   return services[`${name}Codec`] as NamedCodec<AnyMessage>;
 }

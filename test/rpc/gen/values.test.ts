@@ -2,13 +2,8 @@
 
 import { runInNewContext } from "node:vm";
 import { beforeAll, describe, expect, test } from "vitest";
-import { Protos, type AnyMessage } from "./support.js";
+import { Protos, type AnyMessage, type MessageClass } from "./support.js";
 
-interface MessageClass {
-  create(properties: unknown): AnyMessage;
-  encode(message: unknown): { finish(): Uint8Array };
-  decode(bytes: Uint8Array): AnyMessage;
-}
 type Conversion = `${"from" | "to"}${"Date" | "Millis" | "Json"}`;
 type Generated = MessageClass & Record<Conversion, (value: unknown) => unknown>;
 

@@ -61,6 +61,6 @@ test("only the expected conformance tests fail", async ({ skip }) => {
   args.push("--failure_list", `${fixtures}/expectedFailures.txt`);
   args.push(process.execPath, `${fixtures}/testee.mjs`, dir, schemaFile);
   const { code, err } = await new Subprocess(args, { cwd: dir }, program).result();
-  expect(err).toContain("PASSED: 5637 successes, 0 skipped");
+  expect(err).toContain("PASSED: 5648 successes, 0 skipped");
   expect(code).toBe(0);
 });
