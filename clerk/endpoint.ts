@@ -31,6 +31,8 @@ export interface EndpointConfig {
   readonly connect: (address: ClerkNode, endpoint: Endpoint) => ServerNode;
   /** Called at growing intervals while calls are waiting and none gets a reply. */
   readonly onSilence: (endpoint: Endpoint) => void;
+  /** The last step of a negotiation, unless it has found a C++ node. Returns null if there is nothing to check. */
+  readonly checkCluster: (endpoint: Endpoint) => Promise<AttemptFailure | null> | null;
 }
 
 const silenceGrowth = 1.25;
@@ -120,8 +122,10 @@ export class Endpoint {
       const timeoutMs = this.#config.options.attemptTimeoutMs * (this.#isDistant ? 2 : 1);
       this.#v1.get(noBytes, timeoutMs, (reply, failure) => {
         this.#isDistant = failure?.status === RpcStatus.DEADLINE_EXCEEDED;
-        this.#negotiation = undefined;
         const version = this.stub.protocolVersion;
+        const check = version === 2 ? this.#config.checkCluster(this) : null;
+        if (check !== null) return resolve(check.finally(() => (this.#negotiation = undefined)));
+        this.#negotiation = undefined;
         if (version === 2 || (version === 1 && reply?.outcome === Outcome.ok)) resolve(null);
         else resolve(failure === null ? notLeader : { ...failure, sent: false });
       });
