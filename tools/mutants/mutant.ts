@@ -36,6 +36,7 @@ export interface Mutant extends Edit {
     | "lock"
     | "splitBrain"
     | "rpc"
+    | "codecs"
     | "http2"
     | "clerk"
     | "batch"

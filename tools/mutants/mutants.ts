@@ -3,6 +3,7 @@ import { adapterMutants } from "./adapterMutants.js";
 import { attachMutants } from "./attachMutants.js";
 import { batchMutants } from "./batchMutants.js";
 import { clerkMutants } from "./clerkMutants.js";
+import { codecMutants } from "./codecMutants.js";
 import { commandLineMutants } from "./commandLineMutants.js";
 import { dataMutants } from "./dataMutants.js";
 import { directoryMutants } from "./directoryMutants.js";
@@ -51,6 +52,7 @@ export const mutants: readonly Mutant[] = [
   ...restoreMutants,
   ...commandLineMutants,
   ...rpcMutants,
+  ...codecMutants,
   ...http2Mutants,
   ...adapterMutants,
   ...clerkMutants,

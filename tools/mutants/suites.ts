@@ -132,6 +132,7 @@ const suites: Readonly<Record<Layer, Readonly<Record<SuiteName, readonly string[
       "test/raft/cpp/lostWrites.test.ts",
     ],
   },
+  codecs: { seeds: [], scenarios: [], rules: ["test/rpc/gen/", "test/rpc/protobuf/"] },
   rpc: {
     seeds: ["test/rpc/fuzz/fuzz.slow.test.ts"],
     scenarios: ["test/rpc/soak.test.ts"],
