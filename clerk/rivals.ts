@@ -53,6 +53,11 @@ export class Rivals {
     return { reason: "wrongCluster", message };
   }
 
+  /** Whether `check` is waiting for other addresses. */
+  get isSurveying(): boolean {
+    return this.#endSurvey !== undefined;
+  }
+
   close(): void {
     this.#survey ??= Promise.resolve();
     this.#endSurvey?.();
@@ -75,6 +80,7 @@ export class Rivals {
     const cancelTimer = this.#environment.setTimer(maxSurveyMs, this.#endSurvey!);
     await Promise.race([ended, Promise.all(nodes.map((node) => this.#ask(node)))]);
     cancelTimer();
+    this.#endSurvey = undefined;
     for (const node of nodes) node.close();
   }
 
@@ -83,7 +89,7 @@ export class Rivals {
       node.call!(ClusterMethods.ListMembers, {}, maxSurveyMs, (reply) => {
         const clusterId = reply === null ? undefined : readMembers(reply).clusterId;
         if (clusterId !== undefined) this.#clusterIds.set(node.address, clusterId);
-        if (this.#hasMajority) this.#endSurvey!();
+        if (this.#hasMajority) this.#endSurvey?.();
         resolve();
       });
     });

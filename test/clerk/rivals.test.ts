@@ -129,6 +129,16 @@ describe.each<ClerkSettings>([{}, { login }])("a new Clerk with the settings %j"
     await eventually("the end of the survey", async () => silent.sockets[0]!.closed);
   });
 
+  it("reports the status of all members if it has to wait for a silent address", async () => {
+    const [tunnel, , ...listed] = await fivePorts();
+    const silent = await serveSilence();
+    await serve(ours, [tunnel], listed);
+    const statuses = await connect([silent.port, tunnel]).status();
+    expect(statuses.map(({ address }) => address)).toEqual(
+      expect.arrayContaining(listed.slice(1).map(toAddress)),
+    );
+  });
+
   it("does not count the nodes that a restore has left behind", async () => {
     const [a, b, c] = await fivePorts();
     const restored = createClusterId(ours);
