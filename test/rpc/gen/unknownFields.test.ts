@@ -89,8 +89,9 @@ test("unknown fields pass through a server", async () => {
   const { Users_Stub } = (await protos.import("new")) as unknown as Services;
   const provider = new RpcProvider();
   onTestFinished(() => provider.close());
-  const Touch = (user: object) => ({ ...user, logins: 1 });
-  provider.notifyService(Object.assign(new Users(), { Touch }));
+  provider.notifyService(
+    Object.assign(new Users(), { Touch: (user: object) => ({ ...user, logins: 1 }) }),
+  );
   const channel = new MprpcChannel(await provider.run("127.0.0.1", 0));
   onTestFinished(() => channel.close());
   expect(await new Users_Stub(channel).Touch(ada)).toEqual({ ...ada, logins: 1 });
