@@ -61,6 +61,14 @@ test("a handler's RpcError keeps its status", async () => {
   });
 });
 
+test("the error of the other copy's outgoing call is masked", async () => {
+  const { service, stub } = await startProvider();
+  const outgoing = new (load("mprpc-raft/rpc").MprpcController)();
+  outgoing.setFailed("secret", RpcStatus.NOT_FOUND);
+  service.put = () => Promise.reject(outgoing.error());
+  await expect(stub.PutAppend({})).rejects.toMatchObject({ code: "INTERNAL" });
+});
+
 test("a page's HttpError keeps its status", async () => {
   const pages = { "/order": () => Promise.reject(new theirs.HttpError(410, "gone")) };
   const { url } = await start({}, { pages });
