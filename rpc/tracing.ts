@@ -16,6 +16,7 @@ import type {
 } from "./interceptor.js";
 import { loadOpenTelemetry } from "./loadOpenTelemetry.cjs";
 import type { Metadata } from "./metadata.js";
+import { getDisclosedStatus } from "./outgoingError.js";
 import { interceptService } from "./server/interceptService.js";
 import type { MethodDescriptor, RpcChannel, RpcService } from "./service.js";
 import { RpcError, RpcStatus, statusName } from "./status.js";
@@ -152,12 +153,11 @@ class Tracing {
     address: Record<string, string | number | undefined> = {},
   ): CallSpan | undefined {
     if (this.#needsParent && this.#api.trace.getSpan(parent) === undefined) return undefined;
-    const name = `${method.serviceName}/${method.name}`;
+    const name = `${method.serviceFullName ?? method.serviceName}/${method.name}`;
     const attributes = { "rpc.system.name": "mprpc", "rpc.method": name, ...address };
     const span = this.#tracer.startSpan(name, { kind, attributes }, parent);
-    const isError = (status: RpcStatus): boolean =>
-      kind === this.#api.SpanKind.CLIENT || serverErrors.has(status);
-    return new CallSpan(this.#api, span, this.#api.trace.setSpan(parent, span), isError);
+    const isClient = kind === this.#api.SpanKind.CLIENT;
+    return new CallSpan(this.#api, span, this.#api.trace.setSpan(parent, span), isClient);
   }
 }
 
@@ -165,13 +165,13 @@ class CallSpan {
   readonly context: Context;
   readonly span: Span;
   readonly #api: Api;
-  readonly #isError: (status: RpcStatus) => boolean;
+  readonly #isClient: boolean;
 
-  constructor(api: Api, span: Span, context: Context, isError: (status: RpcStatus) => boolean) {
+  constructor(api: Api, span: Span, context: Context, isClient: boolean) {
     this.#api = api;
     this.span = span;
     this.context = context;
-    this.#isError = isError;
+    this.#isClient = isClient;
   }
 
   /** Runs the call inside the span, which ends when the reply arrives or the stream ends. */
@@ -212,8 +212,9 @@ class CallSpan {
   }
 
   #fail(error: unknown): void {
-    const status = error instanceof RpcError ? error.status : RpcStatus.INTERNAL;
-    if (this.#isError(status)) {
+    const status =
+      this.#isClient && error instanceof RpcError ? error.status : getDisclosedStatus(error);
+    if (this.#isClient || serverErrors.has(status)) {
       this.span.setAttribute("error.type", statusName(status));
       this.span.setStatus({
         code: this.#api.SpanStatusCode.ERROR,
@@ -226,7 +227,7 @@ class CallSpan {
   #end(status: RpcStatus): void {
     // The span has already ended.
     if (!this.span.isRecording()) return;
-    this.span.setAttribute("rpc.response.status_code", statusName(status));
+    this.span.setAttribute("rpc.status_code", statusName(status));
     this.span.end();
   }
 }
