@@ -11,7 +11,21 @@ export function bindContext(task: () => void): () => void {
   return () => context.runInAsyncScope(task);
 }
 
-const startup = captureContext();
+/** The symbols under which Node.js keeps the values of `AsyncLocalStorage` in a resource, before and since version 24. */
+const storageKeys: ReadonlySet<string | undefined> = new Set(["kResourceStore", "context_frame"]);
+
+/**
+ * Returns a context without `AsyncLocalStorage` values. This module may be loaded while a request is served, and
+ * Node.js has no API to leave a context for all storages at once.
+ */
+function createEmptyContext(): AsyncResource {
+  const context = captureContext();
+  for (const key of Object.getOwnPropertySymbols(context))
+    if (storageKeys.has(key.description)) Reflect.deleteProperty(context, key);
+  return context;
+}
+
+const empty = createEmptyContext();
 
 /**
  * Runs `task` outside of the caller's async context. A timer, socket or promise that several callers share would
@@ -19,5 +33,5 @@ const startup = captureContext();
  */
 export function inBackground<Result>(task: () => Result): Result {
   // Each task gets a copy, because before Node.js 24 `run` and `enterWith` modify the context that they are called in.
-  return startup.runInAsyncScope(captureContext).runInAsyncScope(task);
+  return empty.runInAsyncScope(captureContext).runInAsyncScope(task);
 }

@@ -1,7 +1,7 @@
 /** Code that belongs to a call runs in that call's async context. transports.test.ts covers handlers on every protocol. */
 
 import { AsyncLocalStorage } from "node:async_hooks";
-import { afterAll, describe, expect, test } from "vitest";
+import { afterAll, describe, expect, test, vi } from "vitest";
 import { inBackground } from "../../lib/background.js";
 import { realEnvironment } from "../../lib/environment.js";
 import { Scheduler } from "../../lib/scheduler.js";
@@ -9,8 +9,8 @@ import { Tick } from "../../lib/tick.js";
 import { MprpcController, type Interceptor } from "../../rpc/index.js";
 import { channelTypes, clientTypes, startAllKinds } from "./channelTypes.js";
 import { join, keys } from "./requestSupport.js";
-import { collect, getMethod, texts, watch, watchMethod } from "./streamSupport.js";
-import { until } from "./support.js";
+import { collect, Feed, get, getMethod, texts, watch, watchMethod } from "./streamSupport.js";
+import { closeLater, openChannel, text, until } from "./support.js";
 
 const user = new AsyncLocalStorage<string>();
 afterAll(() => user.disable());
@@ -50,6 +50,21 @@ test.each(
   }),
 )("%s does not inherit the context that started it", async (_, start) => {
   expect(await getCallbackUser("alice", start)).toBe("nobody");
+});
+
+test("a handler does not see the request in which the package was first imported", async () => {
+  vi.resetModules();
+  const feed = new Feed();
+  feed.get = () => ({ Value: Buffer.from(getUser()) });
+  const { port } = await user.run("alice", async () => {
+    const provider = new (await import("../../rpc/index.js")).RpcProvider();
+    closeLater(() => provider.close(0));
+    provider.notifyService(feed);
+    const address = await provider.run("127.0.0.1", 0);
+    expect(getUser()).toBe("alice");
+    return address;
+  });
+  expect(text((await get(openChannel(port), "k")).Value)).toBe("nobody");
 });
 
 describe.each(channelTypes)("%s", (_, open) => {
