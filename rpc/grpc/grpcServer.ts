@@ -28,7 +28,8 @@ export class GrpcServer {
 
   /**
    * Creates a server for the services of `provider`. It accepts no connections until `listen` is called.
-   * @throws Error for invalid TLS credentials, RangeError for an invalid origin.
+   * @throws Error for invalid TLS credentials, RangeError for an invalid origin, TypeError for a page that bypasses
+   *   the interceptors and is not in `http.publicPages`.
    */
   constructor(provider: RpcProvider, options: GrpcServerOptions = {}) {
     checkOptionNames("GrpcServer", options, optionNames);
@@ -38,7 +39,7 @@ export class GrpcServer {
     const owner: HttpConnectionOwner = {
       ...shared,
       pagesOnly,
-      http: new HttpSettings(http),
+      http: new HttpSettings(http, shared.interceptors.length > 0),
       onConnectionClosed: (connection) => this.#listener.remove(connection),
     };
     this.#listener = new Listener(

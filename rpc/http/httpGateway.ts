@@ -61,8 +61,13 @@ export interface HttpOptions {
    * grpc-gateway instead of the Connect protocol.
    */
   readonly routes?: Readonly<Record<string, string>>;
-  /** Handlers by URL path, or `*` for any other path. Interceptors do not apply to them. */
+  /** Handlers by URL path, or `*` for any other path. Interceptors do not apply to them: see `publicPages`. */
   readonly pages?: Readonly<Record<string, HttpPage>>;
+  /**
+   * The paths of the `pages` that anyone may request. If the provider has interceptors, all pages must be listed,
+   * because an interceptor that authenticates does not protect them. Default: none.
+   */
+  readonly publicPages?: readonly string[];
 }
 
 /** Validated `HttpOptions`. */
@@ -72,13 +77,14 @@ export class HttpSettings {
   readonly routes: ReadonlyMap<string, string>;
   readonly pages: ReadonlyMap<string, HttpPage>;
 
-  /** @throws TypeError for an unknown option, RangeError for an invalid origin. */
-  constructor(options: HttpOptions = {}) {
+  /** @throws TypeError for an unknown option or a page that is not declared public, RangeError for an invalid origin. */
+  constructor(options: HttpOptions = {}, hasInterceptors = false) {
     checkOptionNames("http", options, {
       allowedOrigins: true,
       rejectUnknownFields: true,
       routes: true,
       pages: true,
+      publicPages: true,
     });
     this.allowedOrigins = new Set(options.allowedOrigins);
     this.rejectUnknownFields = options.rejectUnknownFields ?? false;
@@ -88,6 +94,14 @@ export class HttpSettings {
     if (invalid !== undefined)
       throw new RangeError(
         `allowedOrigins has "${invalid}"; it must list origins like https://app.example.com, without a path`,
+      );
+    const { publicPages = [] } = options;
+    if (!Array.isArray(publicPages))
+      throw new TypeError('http.publicPages must be an array of paths, such as ["/version"]');
+    const undeclared = [...this.pages.keys()].filter((path) => !publicPages.includes(path));
+    if (hasInterceptors && undeclared.length > 0)
+      throw new TypeError(
+        `the provider's interceptors don't protect the pages ${JSON.stringify(undeclared)}: if anyone may request them, or they check their callers themselves, list them in http.publicPages`,
       );
   }
 }

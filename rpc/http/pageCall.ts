@@ -1,3 +1,4 @@
+import { validateHeaderName, validateHeaderValue } from "node:http";
 import { emptyBuffer } from "../../lib/bytes.js";
 import { ByteWriter } from "../byteWriter.js";
 import { takeTurn } from "../connection/threadScheduler.js";
@@ -6,9 +7,10 @@ import { registerMethod, type RegisteredMethod } from "../server/methodTable.js"
 import { isFault } from "../server/serverErrors.js";
 import type { Codec, MethodDescriptor, RpcService } from "../service.js";
 import { isAsyncIterable, toAsyncIterable } from "../streamSource.js";
+import { toPairs } from "./dialect.js";
 import type { AddCors } from "./dialectCall.js";
 import { HttpCall, type HttpCallOwner, type HttpRequest } from "./httpCall.js";
-import { HttpError, httpStatuses } from "./httpError.js";
+import { abbreviate, HttpError, httpStatuses } from "./httpError.js";
 import type { HeaderList, HttpStream } from "./transport.js";
 
 /**
@@ -40,6 +42,11 @@ export class HttpBody {
 const responseOverheadBytes = 1024;
 const textType = "text/plain; charset=utf-8";
 const eventsType = "text/event-stream";
+const framingHeaders: ReadonlySet<string> = new Set([
+  "content-length",
+  "trailer",
+  "transfer-encoding",
+]);
 const ignoredBody: Codec<unknown> = { encode() {}, decode: () => null };
 const method: MethodDescriptor = {
   serviceName: "HTTP",
@@ -135,8 +142,10 @@ async function* renderParts(
   if (controller.isCanceled()) return;
   try {
     const result = await render();
-    if (result instanceof HttpBody) yield result;
-    else if (typeof result === "string") yield new HttpBody(textType, result);
+    if (result instanceof HttpBody) {
+      checkHeader("content-type", result.contentType);
+      yield result;
+    } else if (typeof result === "string") yield new HttpBody(textType, result);
     else if (!isAsyncIterable(result))
       yield new HttpBody("application/json", JSON.stringify(result ?? null));
     else
@@ -144,8 +153,33 @@ async function* renderParts(
         yield new HttpBody(eventsType, `data: ${JSON.stringify(event)}\n\n`);
   } catch (error) {
     if (!(error instanceof HttpError)) throw error;
-    yield error;
+    yield toSendable(error);
   }
+}
+
+/** @throws RangeError or TypeError if the status or a header, which may come from a visitor, can't be sent. */
+function toSendable({ status, message, headers }: HttpError): HttpError {
+  if (!Number.isInteger(status) || status < 200 || status > 599)
+    throw new RangeError("the status of a page's HttpError must be an integer from 200 to 599");
+  const fields = toPairs(headers).flatMap(([name, value]) => {
+    checkHeader(name, value);
+    return [name.toLowerCase(), String(value)];
+  });
+  return new HttpError(status, message, fields);
+}
+
+function checkHeader(name: string, value: string): void {
+  try {
+    validateHeaderName(name);
+    validateHeaderValue(name, value);
+  } catch (cause) {
+    const problem = `a page returned the invalid header ${JSON.stringify(abbreviate(String(name)))}`;
+    throw new TypeError(`${problem}: encode a visitor's text with encodeURIComponent`, { cause });
+  }
+  if (framingHeaders.has(name.toLowerCase()))
+    throw new TypeError(
+      `a page can't set the header ${name}, which the server controls: remove it`,
+    );
 }
 
 export interface PlainResponse {
@@ -169,8 +203,9 @@ export function sendResponse(
     "content-type",
     body.contentType,
   ];
-  headers.push("content-length", String(body.bytes.length), "x-content-type-options", "nosniff");
-  stream.respond(addCors([...headers, ...others, ...(isError ? result.headers : [])]));
+  headers.push("x-content-type-options", "nosniff", ...others, ...(isError ? result.headers : []));
+  // The length comes last, because node:http throws for a non-ASCII content-disposition that follows it.
+  stream.respond(addCors([...headers, "content-length", String(body.bytes.length)]));
   if (fields[":method"] !== "HEAD" && body.bytes.length > 0) stream.send(toWriter(body));
   stream.end([]);
 }
