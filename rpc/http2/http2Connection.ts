@@ -178,6 +178,7 @@ export class Http2Connection
       this.#owner.holdHeaders(this.#streams.headerBytes);
     }
     this.#anyData = true;
+    if (this.#unread === null) this.#streams.onChunkRead();
     this.#sender.run();
     this.#frameWatch.onChunk();
   }
