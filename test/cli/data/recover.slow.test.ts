@@ -87,12 +87,13 @@ test("the new cluster has all data from the newest directory, and higher revisio
   expect(mixed.err).toContain("the directories belong to different clusters");
 });
 
+const recoverFrom = (...directories: string[]) =>
+  recover([...directories, "--to", tempDir(), "--yes"]);
+
 test.each([1, 2])("a copy that was started %i times on its own is rejected", async (starts) => {
   const cluster = await startNodes(1);
   const [original, copies] = [path.join(cluster.dataDir, "node0"), tempDir()];
   const copy = path.join(copies, "node0");
-  const recoverFrom = (...directories: string[]) =>
-    recover([...directories, "--to", tempDir(), "--yes"]);
   await cluster.write({ operations: [{ key: bytes("old") }] });
   await cluster.stopAll();
   await cp(original, copy, { recursive: true });
@@ -114,32 +115,32 @@ test.each([1, 2])("a copy that was started %i times on its own is rejected", asy
   expect(await recoverFrom(original)).toMatchObject({ code: 0 });
 });
 
-describe("a log with entries that the newest log lacks", () => {
-  /** Writes a log with one entry for each of `terms`. The first is a membership of `voters`. */
-  async function write(nodeId: number, voters: number[], terms: number[], committed = 0) {
-    const directory = path.join(tempDir(), `node${nodeId}`);
-    const record = { ...firstMembers(voters.map((id) => ({ id, addresses: [] }))), index: 1 };
-    const entries = terms.map((term, at) => ({
-      index: at + 1,
-      term,
-      command: at === 0 ? encodeMembers(record) : new Uint8Array(0),
-      ...(at === 0 && { type: EntryType.members }),
-    }));
-    const persister = await WalPersister.open(directory, { nodeId, newNodeVotes: true });
-    await save(persister, { hardState: { term: terms.at(-1)!, votedFor: -1 }, entries });
-    if (committed > 0) persister.saveCommitHint({ index: committed, term: terms[committed - 1]! });
-    await persister.close();
-    return directory;
-  }
+/** Writes a log with one entry for each of `terms`. The first is a membership of `voters`. */
+async function writeLog(nodeId: number, voters: number[], terms: number[], committed = 0) {
+  const directory = path.join(tempDir(), `node${nodeId}`);
+  const record = { ...firstMembers(voters.map((id) => ({ id, addresses: [] }))), index: 1 };
+  const entries = terms.map((term, at) => ({
+    index: at + 1,
+    term,
+    command: at === 0 ? encodeMembers(record) : new Uint8Array(0),
+    ...(at === 0 && { type: EntryType.members }),
+  }));
+  const persister = await WalPersister.open(directory, { nodeId, newNodeVotes: true });
+  await save(persister, { hardState: { term: terms.at(-1)!, votedFor: -1 }, entries });
+  if (committed > 0) persister.saveCommitHint({ index: committed, term: terms[committed - 1]! });
+  await persister.close();
+  return directory;
+}
 
+describe("a log with entries that the newest log lacks", () => {
   test.each([
     ["accepted if they are uncommitted", [0, 1, 2], 1, [1, 2], false],
     ["rejected if they are committed", [0, 1, 2], 3, [1, 2], true],
     ["rejected if others have replaced them after their commit", [0, 1, 2], 3, [1, 2, 2, 2], true],
     ["rejected for a sole voter, whatever its commit hint", [0], 0, [1, 2], true],
   ])("is %s", async (_, voters, committed, newestTerms, isRejected) => {
-    const older = await write(0, voters, [1, 1, 1], committed);
-    const newest = await write(voters.at(-1)!, voters, newestTerms);
+    const older = await writeLog(0, voters, [1, 1, 1], committed);
+    const newest = await writeLog(voters.at(-1)!, voters, newestTerms);
     const { err } = await recover([older, newest, "--to", tempDir()], ["no"]);
     expect(err).toContain(isRejected ? "different histories" : "canceled");
   });

@@ -86,18 +86,18 @@ function readAsDocumented(backup: Uint8Array): {
 const pairOf = (key: string, value: string): string =>
   `${hex(latin1Bytes(key))}=${hex(latin1Bytes(value))}`;
 
-describe("export", () => {
-  /** Creates the directory of node 1, with a=1 in the snapshot and b=2 in the log after it. */
-  async function createMember(voters: number, firstId = 1): Promise<MemoryDisk> {
-    const store = await Store.create();
-    await store.setMembers(voters, firstId);
-    await store.put("a", "1");
-    await store.snapshot();
-    await store.put("b", "2");
-    await store.close();
-    return store.disk;
-  }
+/** Creates the directory of node 1, with a=1 in the snapshot and b=2 in the log after it. */
+async function createMember(voters: number, firstId = 1): Promise<MemoryDisk> {
+  const store = await Store.create();
+  await store.setMembers(voters, firstId);
+  await store.put("a", "1");
+  await store.snapshot();
+  await store.put("b", "2");
+  await store.close();
+  return store.disk;
+}
 
+describe("export", () => {
   test("of a sole voter includes the whole log", async () => {
     const disk = await createMember(1);
     expect(await run(disk, ["export", directory, file])).toMatchObject({ code: 0, err: "" });

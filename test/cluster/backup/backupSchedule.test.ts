@@ -1,10 +1,13 @@
 import { readdir, writeFile } from "node:fs/promises";
 import path from "node:path";
 import { expect, test, vi } from "vitest";
-import { silentLogger } from "../../../lib/logger.js";
+import { formatFileTimestamp } from "../../../lib/files/fileTimestamp.js";
+import { silentLogger, type Logger } from "../../../lib/logger.js";
 import { eventually } from "../../support/eventually.js";
 import { startNodes } from "../../support/fixtures.js";
 import { tempDir } from "../../support/tempDir.js";
+
+const ofPeer = (tag: string) => `node1-20250101T000000Z-${tag}.backup`;
 
 /** Restarts a new store with `maxBackups=1` beside the files that `getNames` returns, and waits for a backup. */
 async function backUpBeside(getNames: (tag: string) => string[]) {
@@ -14,7 +17,7 @@ async function backUpBeside(getNames: (tag: string) => string[]) {
   const tag = first.node(0).raft.members.clusterId!.slice(-8);
   await first.stopAll();
   for (const name of getNames(tag)) await writeFile(path.join(backupDir, name), "old");
-  const log = { ...silentLogger, warn: vi.fn() };
+  const log = { ...silentLogger, warn: vi.fn<Logger["warn"]>() };
   const cluster = await startNodes(1, { backupDir, maxBackups: 1 }, { dataDir, log });
   const { maintenance } = cluster.node(0).server;
   await eventually("a backup", async () => maintenance.lastBackupMs > 0);
@@ -29,14 +32,14 @@ test("a backup created while the clock was years ahead is replaced by the next o
   expect(names).toEqual([created]);
 });
 
-test("the backups of other clusters and of 0.1.0 are kept, reported, and delay no backup", async () => {
-  const now = new Date().toISOString().replaceAll(/[-:]|\.\d+/g, "");
-  const others = [
-    "node0-20250101T000000Z-0123abcd.backup",
-    "node0-20250102T000000Z.backup",
-    `node0-${now}-0123abcd.backup`,
-  ];
-  const ofPeer = (tag: string) => `node1-20250101T000000Z-${tag}.backup`;
+test("a recent backup of another cluster does not delay the first one", async () => {
+  const recent = `node0-${formatFileTimestamp()}-0123abcd.backup`;
+  const { names, created } = await backUpBeside(() => [recent]);
+  expect(names.filter((name) => name !== recent)).toEqual([created]);
+});
+
+test("the backups of other clusters and of 0.1.0 are kept and reported", async () => {
+  const others = ["node0-20250101T000000Z-0123abcd.backup", "node0-20250102T000000Z.backup"];
   const { names, created, tag, warnings } = await backUpBeside((own) => [
     ...others,
     ofPeer(own),
@@ -47,6 +50,6 @@ test("the backups of other clusters and of 0.1.0 are kept, reported, and delay n
   expect(names.filter((name) => !kept.includes(name))).toEqual([created]);
   expect(names).not.toContain(`node0-20250103T000000Z-${tag}.backup`);
   expect(warnings.filter(([, text]) => text.includes("backupDir"))).toEqual([
-    [expect.objectContaining({ count: 3, newest: others[2] }), expect.any(String)],
+    [expect.objectContaining({ count: 2, newest: others[1] }), expect.any(String)],
   ]);
 });
