@@ -115,9 +115,9 @@ test.each<[string, (buffer: Buffer) => Iterable<Uint8Array>]>([
   expect(restarted.applied).toEqual(["a"]);
 });
 
-describe("the number of peers", () => {
-  const peersOf = (count: number) => [null, ...Array.from({ length: count - 1 }, silentPeer)];
+const peersOf = (count: number) => [null, ...Array.from({ length: count - 1 }, silentPeer)];
 
+describe("the number of peers", () => {
   async function start(disk: MemoryDisk, count: number) {
     const persister = closeAfterTest(await open(disk));
     const raft = new Raft();
