@@ -22,6 +22,8 @@ const flags = {
   "--admin": `grant all permissions, including user and role management. Access is
     unrestricted until an administrator exists`,
   "--role <role>": ['replace the user\'s roles. --role "" removes all roles', []],
+  "--before-admin": `allow --role while no administrator exists. The user has full access until
+    one does`,
   "--password": "set a new password, read from standard input without echo",
   "--token <file>": `create a token and write it to a new file for --login. A user can have several
     tokens, which allows rotation`,
@@ -47,7 +49,7 @@ const subcommands = {
   set: {
     operands: "<name>",
     description: "create a user, or update the given attributes",
-    flags: ["admin", "role", "password", "token"],
+    flags: ["admin", "role", "beforeAdmin", "password", "token"],
     run: set,
   },
   remove: {
@@ -95,11 +97,14 @@ async function set(context: UserContext): Promise<string> {
     throw new UsageError(
       "--password and --token are mutually exclusive: set them in separate commands",
     );
-  const set_user = await changedUser(context);
+  const change = {
+    set_user: await changedUser(context),
+    before_admin: values.beforeAdmin ?? false,
+  };
   const id = randomBytes(idBytes);
   if (password) {
     const add_secret = { user: name, id, password: await newPassword(terminal) };
-    await access.change({ set_user, add_secret });
+    await access.change({ ...change, add_secret });
   } else if (token !== undefined) {
     const secret = randomBytes(tokenBytes).toString("base64url");
     // Write the file first, so that a failed write does not leave an unusable token in the cluster.
@@ -108,13 +113,13 @@ async function set(context: UserContext): Promise<string> {
       mode: 0o600,
     });
     const add_secret = { user: name, id, password: secret, is_token: true };
-    await access.change({ set_user, add_secret }).catch(async (error: unknown) => {
+    await access.change({ ...change, add_secret }).catch(async (error: unknown) => {
       await unlink(token);
       throw error;
     });
     return `Created ${token}. Log in with --login ${token}\n`;
   } else {
-    await access.change({ set_user });
+    await access.change(change);
   }
   return "";
 }

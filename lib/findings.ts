@@ -38,6 +38,7 @@ export const findingIds = [
   "node-unreachable",
   "node-waiting",
   "replicas-differ",
+  "roles-not-enforced",
   "snapshot-failed",
   "split-brain",
   "status-denied",

@@ -22,6 +22,7 @@ import { Maintenance_Stub } from "../../proto/index.js";
 import { MprpcChannel } from "../../rpc/mprpcChannel.js";
 import { checkSecret, createSecretTls } from "../../rpc/tls/sharedSecret.js";
 import { createClientTlsOptions } from "../../rpc/tls/tlsDirectory.js";
+import { waitForAdminLink } from "../adminLink.js";
 import {
   exitCodes,
   parseInteger,
@@ -163,7 +164,13 @@ async function runAll(args: RunArguments, terminal: Terminal): Promise<number> {
     queryStatus: (node) =>
       queryStatus(node, certs && getNodeCertsDirectory(certs, node.id), secret),
     signals: signalsFor(args),
-    adminUi: describeAdminUi(settings, configFile.nodes[0]!, (certs ?? secret) !== undefined),
+    describeAdminUi: async () => {
+      const hasTls = (certs ?? secret) !== undefined;
+      const mayHaveLinks = !hasTls && settings.replica.commandCodec !== "boost";
+      const links = mayHaveLinks ? await Promise.all(configFile.nodes.map(waitForAdminLink)) : [];
+      const found = links.filter((link) => link !== undefined);
+      return found.length > 0 ? found : [describeAdminUi(settings, configFile.nodes[0]!, hasTls)];
+    },
     hints: [
       ...(root === undefined || existsSync(root)
         ? []

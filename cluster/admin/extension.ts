@@ -5,7 +5,7 @@ import type { MetricFamily } from "./metrics.js";
 
 /** What an application adds to the admin port. */
 export interface AdminExtension {
-  /** Additional request handlers, by URL path. */
+  /** Additional request handlers, by URL path. They show data, so they need a login. */
   readonly routes: Record<string, Handler>;
   getMetrics(): MetricFamily[];
   /**

@@ -17,7 +17,7 @@ function acceptLoginLink(): void {
 
 acceptLoginLink();
 addEventListener("hashchange", acceptLoginLink);
-const loginToken = sessionStorage.getItem("token");
+let loginToken = sessionStorage.getItem("token");
 
 export interface Live {
   /** Why the node rejects the stream, if it does. */
@@ -107,6 +107,11 @@ export async function fetchResult<T>(
       headers: loginToken ? { authorization: `Bearer ${loginToken}` } : {},
       signal: AbortSignal.any([signal, AbortSignal.timeout(maxSilenceMs)]),
     });
+    // The node asks for a password, so an administrator exists. The token would take the password's place in the header.
+    if (response.headers.has("www-authenticate")) {
+      loginToken = null;
+      sessionStorage.removeItem("token");
+    }
     return response.ok
       ? { value: (await response.json()) as T, error: null }
       : { value: null, error: (await response.text()).trim() };

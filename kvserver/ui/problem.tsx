@@ -4,8 +4,10 @@ export function Problem({ text }: { readonly text: string }) {
   if (!text.includes(command)) return <p class="trouble">{text}</p>;
   return (
     <p>
-      To log in, run <code>{`${command} http://${location.host}${location.pathname}`}</code> with
-      the cluster's secret in <code>KV_SECRET</code>, and open the link that it prints.
+      To log in, run <code>{`${command} http://${location.host}${location.pathname}`}</code> and
+      open the link that it prints. If the cluster has a secret, put it in <code>KV_SECRET</code>.
+      Otherwise, add <code>-f</code> with the config file, or with the <code>dataDir</code> of an
+      embedded node.
     </p>
   );
 }

@@ -38,7 +38,7 @@ test.each([
   [["user set ada --admin --token ADA"]],
   [["user set ada --token ADA", "user set ada --admin --login ADA"]],
   [["role set ops --admin", "user set ada --role ops --token ADA"]],
-  [["role set ops", "user set ada --role ops --token ADA", "role set ops --admin"]],
+  [["role set ops", "user set ada --before-admin --role ops --token ADA", "role set ops --admin"]],
   [["user set root", "user set ada --admin --token ADA", "user remove root --login ADA"]],
 ])("only the last of %j warns, and its advice restores access", async (lines) => {
   const { clerk, run } = await startWithSecret();

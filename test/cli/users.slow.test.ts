@@ -64,7 +64,7 @@ it("create users, and grant and revoke permissions", async () => {
   const ada = join(directory, "ada");
   // Users can be fully set up before access control is enforced.
   await output(role, "set writer --read a/ --write a/");
-  await output(user, `set ada --role writer --token ${ada}`);
+  await output(user, `set ada --role writer --before-admin --token ${ada}`);
   await output(user, "set root --admin --password", "", {
     stdin: Readable.from([Buffer.from("pass word\n")]),
   });

@@ -39,7 +39,11 @@ export async function addUser(
   grants: mprpc.access.v1.Grant.$Properties[],
 ): Promise<void> {
   await cluster.addCertificate(name);
-  await changeAccess(cluster, { set_role: { name, grants }, set_user: { name, roles: [name] } });
+  await changeAccess(cluster, {
+    set_role: { name, grants },
+    set_user: { name, roles: [name] },
+    before_admin: true,
+  });
 }
 
 /** Returns credentials from node `me` to node `to`, as an attacker with `me`'s disk could. */

@@ -20,6 +20,12 @@ export interface HttpAuthConfig {
   readonly isProtected: boolean;
   /** The shared secret, and the identity of its holders. */
   readonly secret: { readonly value: SharedSecret; readonly identity: PeerIdentity } | undefined;
+  /**
+   * Signs the login links of a node with neither a secret nor certificates. Its RPC port serves any local process, but
+   * a GET needs no such process: a link preview or a proxy sends one for anybody. A token counts only until an
+   * administrator exists, and identifies no user.
+   */
+  readonly generatedSecret: string | undefined;
 }
 
 interface PageRequest {
@@ -41,6 +47,8 @@ export interface HttpCaller {
   readonly controller: MprpcController;
   /** Null if the client must authenticate first. */
   readonly statusDetail: StatusDetail | null;
+  /** Whether the client may see no data, because it has no valid token for `HttpAuthConfig.generatedSecret`. */
+  readonly needsLink: boolean;
 }
 
 /** Guards a response that is derived from the full status of the nodes. @throws HttpError */
@@ -54,7 +62,7 @@ export async function identifyCaller(
   { path, query, host, controller }: PageRequest,
   config: HttpAuthConfig,
 ): Promise<HttpCaller> {
-  const { access, secret } = config;
+  const { access, secret, generatedSecret } = config;
   const isLocal = isLoopback(getPeerHost(controller.peer));
   if (secret !== undefined && !isLocal) {
     // Prometheus can verify the server certificate that is derived from the secret. A remote browser can't, and might
@@ -87,8 +95,13 @@ export async function identifyCaller(
     get user() {
       return access.getUserForOrigin(origin);
     },
+    get needsLink() {
+      if (generatedSecret === undefined || access.isAuthEnabled) return false;
+      return token === null || !isValidAdminToken(token, generatedSecret, path);
+    },
     get statusDetail() {
       if (isTokenInvalid()) return null;
+      if (caller.needsLink) return "full";
       const user = access.getUserForStatus(origin);
       if (user.rejection === null) return user.statusDetail;
       // Without access control, a local browser has no way to authenticate: loopback is served without TLS.

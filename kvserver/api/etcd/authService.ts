@@ -230,7 +230,8 @@ export class AuthService extends Auth {
   async #change(controller: MprpcController, plan: (document: AccessDocument) => Change | null) {
     let document = await this.#read(controller);
     for (let planned = plan(document); planned !== null; planned = plan(document)) {
-      const change = { ...planned, if_revision: document.revision };
+      // etcd's clients grant roles first, and enable authentication last.
+      const change = { ...planned, if_revision: document.revision, before_admin: true };
       const reply = await this.#backend.callLeader(AccessMethods.Change, change, controller);
       if (!reply.is_outdated) break;
       const before = document;

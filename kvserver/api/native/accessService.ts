@@ -99,13 +99,26 @@ export class AccessService extends Access {
     const { state, clock, proposals, requests } = this.#config;
     const { revision, document } = state.machine.access;
     const changed = applyAccessChange(decodeDocument(document), change, secret);
-    this.#checkAdministrators(new Users(decodeDocument(changed)), change, controller);
+    const after = new Users(decodeDocument(changed));
+    this.#checkAdministrators(after, change, controller);
+    this.#checkRolesAreEnforced(after, change);
     return toPromise((done) => {
       const request = requests.add(controller, done);
       const command = encodeAccess(clock.timeMs, revision, changed);
       const applied = (outcome: PackedOutcome): void => request.finish(outcome);
       proposals.propose({ request, command, leaderOnly: true, output: null, applied });
     });
+  }
+
+  /** Whoever gives a user a role expects it to restrict that user, which it does only once an administrator exists. */
+  #checkRolesAreEnforced(after: Users, { set_user: user, before_admin }: ChangeRequest): void {
+    if (user === null || user.roles.length === 0 || before_admin) return;
+    if (this.#config.access.isAuthEnabled || after.isAuthEnabled) return;
+    throw preconditionError(
+      `roles are not enforced yet: until an administrator exists, user "${user.name}" could read and change every key. ` +
+        'Create one first with "npx mprpc-raft user set root --admin --password". ' +
+        "To prepare users before that, pass --before-admin (before_admin in Access.Change)",
+    );
   }
 
   /** Prevents a lockout: while access control is enabled, at least one administrator must be able to log in. */

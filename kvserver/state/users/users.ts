@@ -57,6 +57,8 @@ export class Users {
    * credentials can be set up before enforcement starts.
    */
   readonly isAuthEnabled: boolean;
+  /** The names of the users that have roles while access control is disabled. */
+  readonly unenforced: readonly string[];
   readonly #roles: ReadonlyMap<string, Role>;
   readonly #entries: ReadonlyMap<string, UserEntry>;
   /** Cache of users, populated lazily. */
@@ -66,6 +68,9 @@ export class Users {
     this.#roles = new Map(roles.map((role) => [role.name, role]));
     this.#entries = new Map(users.map((user) => [user.name, user]));
     this.isAuthEnabled = users.some((user) => this.#isAdmin(user));
+    this.unenforced = this.isAuthEnabled
+      ? []
+      : users.filter((user) => user.roles.length > 0).map(({ name }) => name);
   }
 
   find(name: string): User | undefined {

@@ -8,6 +8,8 @@ import { writeFile } from "node:fs/promises";
 import { setTimeout as sleep } from "node:timers/promises";
 import type { Browser } from "playwright-core";
 import { cron, Queue } from "../../../clerk/recipes/index.js";
+import { formatAddress } from "../../../lib/address.js";
+import { getAdminLink } from "../../support/adminLink.js";
 import { BackgroundLoad } from "../../support/backgroundLoad.js";
 import { startScenario, type IncidentName } from "../../support/incidents.js";
 import type { ProcessCluster } from "../../support/processCluster.js";
@@ -119,8 +121,11 @@ async function take(browser: Browser, incident: IncidentName, wanted: readonly S
     const leader = await scenario.injectFault();
     await sleep(incidentMs);
     for (const { name, last, view = "", colorScheme = "light" } of wanted) {
-      const address = `${cluster.adminUrl(leader)}${view}`;
-      const { page } = await openPage(browser, address, { ...screen, colorScheme });
+      const address = cluster.adminUrl(leader);
+      const link = await getAdminLink(formatAddress(cluster.nodes[leader]!), address);
+      const { page } = await openPage(browser, link, { ...screen, colorScheme });
+      await page.waitForURL(address);
+      await page.goto(`${address}${view}`);
       await page.locator(last).waitFor();
       if (name === "jobs") await page.locator("summary").last().click();
       await sleep(2000);

@@ -39,9 +39,10 @@ test.skipIf(chromiumPath === null).each([
   const address = await startProxy(prefix, adminPort);
   const browser = await startBrowser();
   onTestFinished(() => browser.close());
-  expect((await fetch(`${address}api/keys`)).status).toBe(hasSecret ? 403 : 200);
-  const { out } = await runInTerminal(command, ["link"], { env: { KV_SECRET: secret } });
-  const { page } = await openPage(browser, address + (hasSecret ? new URL(out).hash : ""));
+  expect((await fetch(`${address}api/keys`)).status).toBe(403);
+  const env = hasSecret ? { KV_SECRET: secret } : { KV_NODES: cluster.nodesFile };
+  const { out } = await runInTerminal(command, ["link"], { env });
+  const { page } = await openPage(browser, address + new URL(out).hash);
   // The tab appears with the first message of the event stream.
   await page.getByRole("link", { name: "Keys" }).click();
   await page.getByRole("link", { name: "shop/" }).waitFor();

@@ -1,6 +1,9 @@
 import { randomBytes } from "node:crypto";
 import { expect, onTestFinished, test } from "vitest";
 import { command } from "../../../cli/admin.js";
+import { AccessMethods } from "../../../proto/index.js";
+import { getAdminLink } from "../../support/adminLink.js";
+import { startNodes } from "../../support/fixtures.js";
 import { freePorts } from "../../support/freePorts.js";
 import { InProcessCluster } from "../../support/inProcessCluster.js";
 import { runInTerminal } from "../../support/terminal.js";
@@ -25,5 +28,32 @@ test.skipIf(chromiumPath === null).each(["127.0.0.1", "0.0.0.0"])(
     await page.getByRole("link", { name: "Keys" }).click();
     await page.getByRole("link", { name: "shop/" }).waitFor();
     expect(page.url()).not.toContain("token");
+  },
+);
+
+test.skipIf(chromiumPath === null)(
+  "without a secret, a link logs in until an administrator exists, and then a password does",
+  async () => {
+    const cluster = await startNodes(1, { adminPort: -1 });
+    await cluster.clerk().put("shop/price", "100");
+    const browser = await startBrowser();
+    onTestFinished(() => browser.close());
+    const address = `http://127.0.0.1:${cluster.node(0).adminPort}/`;
+    const httpCredentials = { username: "root", password: "secret" };
+    const { page } = await openPage(browser, `${address}#keys`, { httpCredentials });
+    await page.getByText(`npx mprpc-raft admin link ${address}`).waitFor();
+    const link = await getAdminLink(cluster.nodesFile, address);
+    await page.evaluate(`location.href = ${JSON.stringify(link)}`);
+    await page.waitForURL(address);
+    await page.getByRole("link", { name: "Keys" }).click();
+    await page.getByRole("link", { name: "shop/" }).waitFor();
+
+    await cluster.call(AccessMethods.Change, {
+      set_user: { name: "root", admin: true },
+      add_secret: { user: "root", id: Uint8Array.of(1), password: "secret" },
+    });
+    await page.reload();
+    await page.getByRole("link", { name: "shop/" }).waitFor();
+    expect(page.url()).toBe(`${address}#keys`);
   },
 );

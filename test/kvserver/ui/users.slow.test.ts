@@ -21,7 +21,7 @@ describe.skipIf(chromiumPath === null)("with access control enabled, the admin U
     const clerk = cluster.clerk();
     for (const key of ["shop/price", "staff/salary"]) await clerk.put(key, "100");
     await run(role, "set seller --read shop/");
-    await run(user, "set ada --role seller --password", "ada's password");
+    await run(user, "set ada --role seller --before-admin --password", "ada's password");
     await run(user, "set newcomer --password", "new password");
     await run(user, "set root --admin --password", "root's password");
     browser = await startBrowser();

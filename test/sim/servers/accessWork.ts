@@ -88,9 +88,12 @@ export class AccessWork {
   async #runAdministrator(): Promise<void> {
     const all = { name: "all", grants: [{ read: true, write: true }] };
     await this.#change({ set_role: all });
-    await this.#change({ set_user: { name: ordinaryUser, roles: [all.name] } });
+    await this.#change({ set_user: { name: ordinaryUser, roles: [all.name] }, before_admin: true });
     await this.#setPermissions([]);
-    await this.#change({ set_user: { name: watchedUser, roles: [watchedRole] } });
+    await this.#change({
+      set_user: { name: watchedUser, roles: [watchedRole] },
+      before_admin: true,
+    });
     const secret = { user: "root", id: Uint8Array.of(1), password: "x".repeat(40), is_token: true };
     await this.#change({ set_user: { name: "root", admin: true }, add_secret: secret });
     while (!this.#isStopped) {

@@ -7,7 +7,9 @@ import { existsSync } from "node:fs";
 import type { Browser } from "playwright-core";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { command as doctor } from "../../../cli/doctor.js";
+import { formatAddress } from "../../../lib/address.js";
 import { chromiumPath, openPage, startBrowser } from "../../kvserver/ui/browser.js";
+import { getAdminLink } from "../../support/adminLink.js";
 import { eventually, waitTimeoutMs } from "../../support/eventually.js";
 import { closeAfterTest } from "../../support/fixtures.js";
 import {
@@ -56,8 +58,11 @@ async function expectSymptoms(
 ): Promise<void> {
   const address = cluster.adminUrl(leader);
   const flags = existsSync(cluster.certs()) ? ["--certs", cluster.certs("me")] : [];
+  // The page names clients only after a login.
+  const node = formatAddress(cluster.nodes[leader]!);
+  const link = flags.length === 0 ? await getAdminLink(node, address) : address;
   // While the admin UI is open, the node polls its peers every second.
-  const opened = browser === null ? null : await openPage(browser, address);
+  const opened = browser === null ? null : await openPage(browser, link);
   let said = "";
   await eventually("doctor to report the cause", async () => {
     said = (await runInTerminal(doctor, ["-f", cluster.nodesFile, ...flags])).out;

@@ -8,6 +8,7 @@ import { writeConfigWithFreePorts } from "../../../cli/server/serverCommand.js";
 import { formatConfigFile } from "../../../config/mprpcConfig.js";
 import { formatAddress } from "../../../lib/address.js";
 import { isRunning } from "../../../lib/platform.js";
+import { toAuthorization } from "../../support/adminLink.js";
 import { eventually, waitTimeoutMs } from "../../support/eventually.js";
 import { freePorts } from "../../support/freePorts.js";
 import { mainScript, root } from "../../support/processCluster.js";
@@ -135,6 +136,18 @@ describe("a launched cluster", () => {
       .replace("EMPTY_DIR", tempDir());
     await new Subprocess([mainScript, ...args.split(" ")]).prints("this node can now vote");
     expect(launched.getOutput()).not.toContain("Node 0 has not joined");
+  });
+
+  test("prints a link for each node, which logs in and does not expire", async () => {
+    const launched = await launchTwo();
+    const links = launched.getOutput().match(/http:\S+#token=\S+/g) ?? [];
+    expect(new Set(links.map((link) => new URL(link).port)).size).toBe(2);
+    for (const link of links) {
+      expect(link).toContain(`#token=${Number.MAX_SAFE_INTEGER}.`);
+      const keys = new URL("api/keys", link);
+      expect((await fetch(keys)).status).toBe(403);
+      expect((await fetch(keys, { headers: toAuthorization(link) })).status).toBe(200);
+    }
   });
 
   test("names the setting that disables the admin UI", async () => {

@@ -84,8 +84,8 @@ async function getNodeOptions() {
 const scrape = (url: string) =>
   runInTerminal(admin, ["prometheus", url], { env: { KV_SECRET: secret } });
 
-test("the admin command names adminPort, and keeps a token off the network", async () => {
-  expect((await runAdmin([])).err).toMatch(/needs no link.*adminPort/);
+test("the admin command says what it needs, and keeps a token off the network", async () => {
+  expect((await runAdmin([])).err).toMatch(/missing cluster.*KV_SECRET/);
   expect(await scrape("http://10.0.0.1:30016")).toMatchObject({ code: 2, out: "" });
   for (const url of ["https://10.0.0.1:30016", "http://[::1]:30016"])
     expect((await scrape(url)).code).toBe(0);

@@ -38,7 +38,8 @@ let cluster: InProcessCluster;
 const isOk = ({ status }: { status: number }) => status === 200;
 const cert = (action: string, name: string) =>
   outputOf(runInTerminal(certCommand, [action, cluster.certs(""), name]));
-const setUser: Step = (name) => changeAccess(cluster, { set_user: { name, roles: ["reader"] } });
+const setUser: Step = (name) =>
+  changeAccess(cluster, { set_user: { name, roles: ["reader"] }, before_admin: true });
 const removeUser: Step = (name) => changeAccess(cluster, { remove_user: name });
 const removeSecret: Step = (user) =>
   changeAccess(cluster, { remove_secret: { user, id: secrets.get(user)!.id } });

@@ -11,6 +11,7 @@ import { AccessMethods } from "../../../../proto/index.js";
 import { MprpcChannel } from "../../../../rpc/mprpcChannel.js";
 import { callUnary } from "../../../../rpc/stub.js";
 import { rawClient } from "../../../rpc/support.js";
+import { getAdminLink, toAuthorization } from "../../../support/adminLink.js";
 import {
   eventually,
   patiently,
@@ -21,11 +22,14 @@ import { freePorts } from "../../../support/freePorts.js";
 
 let cluster: TestCluster;
 let port: number;
+let login: Record<string, string>;
 
 beforeAll(async () => {
   [port] = (await freePorts(1)) as [number];
   const settings = { adminPort: port, clusterName: "Zürich staging" };
   cluster = await startTestCluster({ nodes: 1, settings });
+  const { host, port: nodePort } = cluster.nodes[0]!;
+  login = toAuthorization(await getAdminLink(`${host}:${nodePort}`, `http://127.0.0.1:${port}`));
 });
 
 afterAll(() => cluster.close());
@@ -38,7 +42,7 @@ async function get(path: string, headers: Record<string, string> = {}, method = 
 }
 
 async function json<T>(path: string): Promise<T> {
-  const { status, text } = await get(path);
+  const { status, text } = await get(path, login);
   expect(status).toBe(200);
   return JSON.parse(text) as T;
 }
@@ -103,7 +107,7 @@ it("shows the key tree, a value and its history", async () => {
   const view = await json<KeyView>(`/api/key?key=${base64("x")}`);
   expect(view).toMatchObject({ key: "x", value: "new", valueBytes: 3, version: 1 });
   expect(view.history!.map(({ value }) => value)).toEqual(["new", null, "old"]);
-  expect((await get(`/api/key?key=${base64("y")}`)).status).toBe(404);
+  expect((await get(`/api/key?key=${base64("y")}`, login)).status).toBe(404);
 });
 
 it("paginates keys", async () => {
@@ -195,7 +199,7 @@ it("rejects cross-origin requests and DNS rebinding", async () => {
     { origin: "http://evil.example" },
     { origin: "null" },
   ]) {
-    expect((await get("/api/keys", headers)).status).toBeGreaterThan(400);
+    expect((await get("/api/keys", { ...login, ...headers })).status).toBeGreaterThan(400);
     expect((await get("/metrics", headers)).status).toBeGreaterThan(400);
   }
   expect(
@@ -214,7 +218,7 @@ it("exempts only the UI's files from the check of Origin", async () => {
     expect((await get(path, { origin, "sec-fetch-site": "cross-site" })).status).toBe(403);
   }
   for (const path of ["/api/keys", "/api/events", "/metrics", "/livez", "/main.js/../api/keys"])
-    expect((await get(path, { origin })).status).toBe(403);
+    expect((await get(path, { ...login, origin })).status).toBe(403);
 });
 
 it("tells a reverse proxy not to buffer the event stream", async () => {

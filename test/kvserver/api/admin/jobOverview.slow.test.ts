@@ -14,6 +14,7 @@ import { command as queueCommand } from "../../../../cli/queue.js";
 import type { JobOverview } from "../../../../kvserver/api/admin/storeApiTypes.js";
 import { MiB } from "../../../../lib/bytes.js";
 import { AccessMethods } from "../../../../proto/index.js";
+import { getAdminLink, toAuthorization } from "../../../support/adminLink.js";
 import { bytes } from "../../../support/bytes.js";
 import { eventually, waitForDiagnosis, waitTimeoutMs } from "../../../support/eventually.js";
 import { closeAfterTest, startNodes } from "../../../support/fixtures.js";
@@ -28,14 +29,16 @@ const hang = () => new Promise(() => {});
 async function start() {
   const cluster = await startNodes(1, { adminPort: -1, snapshotLogBytes: -1 });
   const url = `http://127.0.0.1:${cluster.node(0).adminPort}/`;
+  const link = await getAdminLink(cluster.nodesFile, url);
   const env = { KV_NODES: cluster.nodesFile };
   const read = async (user = ""): Promise<JobOverview> => {
-    const headers = user === "" ? {} : { authorization: `Basic ${btoa(`${user}:secret`)}` };
+    const headers =
+      user === "" ? toAuthorization(link) : { authorization: `Basic ${btoa(`${user}:secret`)}` };
     const response = await fetch(`${url}api/jobs`, { headers });
     if (!response.ok) throw new Error(`${response.status}: ${await response.text()}`);
     return (await response.json()) as JobOverview;
   };
-  return { cluster, clerk: cluster.clerk(), url, env, read };
+  return { cluster, clerk: cluster.clerk(), link, env, read };
 }
 
 async function addDeadLetter(namespace: Namespace, name: string, id: string, text = "no address") {
@@ -220,6 +223,7 @@ test("users see only the namespaces that they may read", async () => {
   for (const [name, readable] of Object.entries(users))
     await cluster.call(AccessMethods.Change, {
       set_role: { name, grants: readable.map((prefix) => ({ prefix: bytes(prefix), read: true })) },
+      before_admin: true,
       set_user: { name, roles: [name], admin: name === "root" },
       add_secret: { user: name, id: Uint8Array.of(1), password: "secret" },
     });
@@ -261,9 +265,9 @@ test("doctor mentions jobs that need attention, and keeps its verdict", async ()
 test.skipIf(chromiumPath === null)(
   "the Jobs tab shows stored HTML as text, and fits on a phone",
   async () => {
-    const { clerk, url } = await start();
+    const { clerk, link } = await start();
     const viewport = { width: 390, height: 844 };
-    const { page, warnings } = await openPage(closeAfterTest(await startBrowser()), url, {
+    const { page, warnings } = await openPage(closeAfterTest(await startBrowser()), link, {
       viewport,
     });
     await page.getByRole("link", { name: "Jobs" }).click();

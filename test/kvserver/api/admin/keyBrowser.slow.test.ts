@@ -9,6 +9,7 @@ import {
 } from "../../../../kvserver/api/admin/storeApiTypes.js";
 import { AccessMethods } from "../../../../proto/index.js";
 import { OperationKind } from "../../../../proto/keyValue.js";
+import { getAdminLink, toAuthorization } from "../../../support/adminLink.js";
 import { bytes } from "../../../support/bytes.js";
 import { eventually, waitTimeoutMs } from "../../../support/eventually.js";
 import { freePorts } from "../../../support/freePorts.js";
@@ -23,9 +24,11 @@ async function start(size = 1) {
   const [port] = await freePorts(1);
   const environments = [{ KV_ADMIN_PORT: String(port) }];
   const cluster = await InProcessCluster.start(size, {}, { environments });
+  const link = await getAdminLink(cluster.nodesFile, `http://127.0.0.1:${port}`);
   const get = (path: string, user = ""): Promise<Response> =>
     fetch(`http://127.0.0.1:${port}${path}`, {
-      headers: user === "" ? {} : { authorization: `Basic ${btoa(`${user}:secret`)}` },
+      headers:
+        user === "" ? toAuthorization(link) : { authorization: `Basic ${btoa(`${user}:secret`)}` },
     });
   const json = async <T>(path: string, user = ""): Promise<T> => {
     const response = await get(path, user);
@@ -52,6 +55,7 @@ describe("with access control enabled", () => {
       const grants = prefixes.map((prefix) => ({ prefix: bytes(prefix), read: true, write: true }));
       await cluster.call(AccessMethods.Change, {
         set_role: { name, grants },
+        before_admin: true,
         set_user: { name, roles: [name], ...options },
         add_secret: { user: name, id: Uint8Array.of(1), password: "secret", is_token: false },
       });

@@ -22,6 +22,7 @@ import { streamsReplies, type Codec, type MethodDescriptor } from "../../../../r
 import { RpcError, RpcStatus } from "../../../../rpc/status.js";
 import { callUnary } from "../../../../rpc/stub.js";
 import { Caller } from "../../../kvserver/api/etcd/caller.js";
+import { getAdminLink, toAuthorization } from "../../../support/adminLink.js";
 import { eventually, waitTimeoutMs } from "../../../support/eventually.js";
 import { closeAfterTest, startNodes } from "../../../support/fixtures.js";
 import { steadyLeader } from "../../../support/inProcessCluster.js";
@@ -117,10 +118,11 @@ test.each(seeds)(
     vi.mocked(adminServer.servePages).mockRestore();
     expect(paths).toContain("/api/events");
     const [main, etcd] = providers;
+    const link = await getAdminLink(cluster.nodesFile, `http://127.0.0.1:${adminPort}`);
     const targets = [
       ...listMethods(main!, callMprpc),
       ...listMethods(etcd!, callGrpc),
-      ...paths.map((path) => toHttpTarget(adminPort!, path)),
+      ...paths.map((path) => toHttpTarget(link, path)),
     ];
 
     const logIn = async (user: string): Promise<Client> => {
@@ -211,6 +213,7 @@ function* createAccessChanges(): Generator<object> {
   yield {
     set_role: { name: "limited", grants },
     set_user: { name: "limited", roles: ["limited"] },
+    before_admin: true,
   };
   yield { set_user: { name: "root" } };
   for (const user of users.slice(1))
@@ -323,7 +326,7 @@ const callGrpc: Transport = (path, { kind }, request, { etcdAddress, token }, is
     void isOver.then(() => finish("open"));
   });
 
-function toHttpTarget(port: number, path: string): Target {
+function toHttpTarget(link: string, path: string): Target {
   return {
     name: path,
     weight: 0,
@@ -331,12 +334,14 @@ function toHttpTarget(port: number, path: string): Target {
     prepare(generator) {
       const param = (name: string): string =>
         `${name}=${generator.key().subarray(0, 2000).toString("base64url")}`;
-      const url = `http://127.0.0.1:${port}${path}?${["key", "prefix", "after"].map(param).join("&")}`;
+      const url = `${new URL(link).origin}${path}?${["key", "prefix", "after"].map(param).join("&")}`;
       return async ({ user }, isOver) => {
         const abort = new AbortController();
         void isOver.then(() => abort.abort());
         const headers =
-          user === "" ? {} : { authorization: `Basic ${btoa(`${user}:${password}`)}` };
+          user === ""
+            ? toAuthorization(link)
+            : { authorization: `Basic ${btoa(`${user}:${password}`)}` };
         return fetch(url, { headers, signal: abort.signal })
           .then(async (response) => `HTTP ${response.status}: ${await response.text()}`)
           .catch((error: unknown) => (abort.signal.aborted ? "open" : `UNKNOWN: ${String(error)}`));
