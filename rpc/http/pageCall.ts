@@ -161,19 +161,22 @@ async function* renderParts(
 function toSendable({ status, message, headers }: HttpError): HttpError {
   if (!Number.isInteger(status) || status < 200 || status > 599)
     throw new RangeError("the status of a page's HttpError must be an integer from 200 to 599");
-  const fields = toPairs(headers).flatMap(([name, value]) => {
-    checkHeader(name, value);
-    return [name.toLowerCase(), String(value)];
+  const fields = toPairs(headers).flatMap(([name, value]: [string, string | number]) => {
+    // JavaScript callers may pass a number, as node:http allows.
+    const text = typeof value === "number" ? String(value) : value;
+    checkHeader(name, text);
+    return [name.toLowerCase(), text];
   });
   return new HttpError(status, message, fields);
 }
 
 function checkHeader(name: string, value: string): void {
   try {
+    if (typeof value !== "string") throw new TypeError("the value is not a string");
     validateHeaderName(name);
     validateHeaderValue(name, value);
   } catch (cause) {
-    const problem = `a page returned the invalid header ${JSON.stringify(abbreviate(String(name)))}`;
+    const problem = `a page returned the invalid header ${JSON.stringify(abbreviate(name))}`;
     throw new TypeError(`${problem}: encode a visitor's text with encodeURIComponent`, { cause });
   }
   if (framingHeaders.has(name.toLowerCase()))

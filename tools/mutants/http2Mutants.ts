@@ -94,4 +94,28 @@ export const http2Mutants: readonly Mutant[] = [
     from: "scheduler.spend(Math.floor(this.#decoder.listBytes / bytesPerRequest));",
     to: "",
   },
+  {
+    name: "end of an upload is not confirmed",
+    breaks: "a canceled grpc-js upload is saved as complete",
+    layer,
+    file: "rpc/http2/serverStreams.ts",
+    from: "owner?.mayEndToCancel === true",
+    to: "false",
+  },
+  {
+    name: "each upload has its own ping",
+    breaks: "many simultaneous uploads flood the client with pings",
+    layer,
+    file: "rpc/http2/endConfirmer.ts",
+    from: 'else if (this.#state !== "sent") {',
+    to: "else {",
+  },
+  {
+    name: "overtaken resets are not awaited",
+    breaks: "an upload is saved although its reset is in the next chunk",
+    layer,
+    file: "rpc/http2/endConfirmer.ts",
+    from: 'this.#state === "overtaking" && !this.#isRepeated',
+    to: "false",
+  },
 ];

@@ -164,4 +164,12 @@ export const requestMutants: readonly Mutant[] = [
     from: "check !== undefined && !access.wouldAllow(check, request.controller)",
     to: "false",
   },
+  {
+    name: "follower masks the leader's error",
+    breaks: "a client of a follower receives INTERNAL in place of the leader's refusal",
+    layer,
+    file: "cluster/replica/forwarding.ts",
+    from: "error instanceof RpcError ? error.forward() : error",
+    to: "error",
+  },
 ];

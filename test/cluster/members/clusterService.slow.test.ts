@@ -36,3 +36,13 @@ test("no leader returns a member list older than an acknowledged change", async 
     expect([undefined, leaving]).toContain(removed?.role);
   }
 });
+
+test("a follower passes on the leader's error", async () => {
+  const cluster = await startNodes(3);
+  const { leader } = await membersAt(cluster.nodes);
+  const followers = cluster.nodes.filter((_, id) => id !== leader);
+  await expect(atLeader(followers, (stub) => stub.PromoteMember({ id: 9 }))).rejects.toMatchObject({
+    code: "NOT_FOUND",
+    message: "node 9 is not a member",
+  });
+});

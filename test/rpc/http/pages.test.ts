@@ -25,12 +25,12 @@ describe("beside interceptors", () => {
   });
 });
 
-describe.each([1, 2] as const)("HTTP/%i", (version) => {
-  const failWith =
-    (status: number, ...headers: string[]) =>
-    () =>
-      Promise.reject(new HttpError(status, "moved", headers));
+const failWith =
+  (status: number, ...headers: string[]) =>
+  () =>
+    Promise.reject(new HttpError(status, "moved", headers));
 
+describe.each([1, 2] as const)("HTTP/%i", (version) => {
   test.each(
     Object.entries({
       "a line break in a header": failWith(302, "location", "/a\r\nset-cookie: a=1"),
