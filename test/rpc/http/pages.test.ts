@@ -4,9 +4,10 @@ import { RpcError, RpcStatus, type Interceptor } from "../../../rpc/index.js";
 import { requestHttp } from "../../support/httpClient.js";
 import { start } from "./support.js";
 
+const deny: Interceptor = () => () =>
+  Promise.reject(new RpcError(RpcStatus.UNAUTHENTICATED, "no token"));
+
 describe("beside interceptors", () => {
-  const deny: Interceptor = () => () =>
-    Promise.reject(new RpcError(RpcStatus.UNAUTHENTICATED, "no token"));
   const options = { interceptors: [deny] };
   const pages = { "/version": () => "1.0", "/orders": () => "secret" };
 
