@@ -82,7 +82,7 @@ describe("a copy of a stopped member's directory", () => {
   });
 
   it("starts with --join, even if that node is down", async () => {
-    const { cluster, dataDir, a, b, own } = await copyMember();
+    const { dataDir, a, b, own } = await copyMember();
     await run(dataDir, [a, b, own], 2, { seeds: [a] });
     expect(await read(own)).toBe("kept");
   });
