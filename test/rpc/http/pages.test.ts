@@ -11,7 +11,7 @@ describe("beside interceptors", () => {
   const options = { interceptors: [deny] };
   const pages = { "/version": () => "1.0", "/orders": () => "secret" };
 
-  test("a page that is not declared public is refused", async () => {
+  test("a page that is not declared public is rejected", async () => {
     await expect(start(options, { pages })).rejects.toThrow('["/version","/orders"]');
     await expect(start(options, { pages, publicPages: ["/version"] })).rejects.toThrow(
       /pages \["\/orders"\].*http\.publicPages/,
