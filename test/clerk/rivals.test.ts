@@ -42,7 +42,8 @@ async function serve(clusterId: string, ports: readonly number[], listed = ports
     servers.push(closeAfterTest(server));
   }
   /** `Get` is the empty read with which a Clerk detects the protocol. */
-  const getRequests = () => methods.filter((it) => !["ListMembers", "Get", "Status"].includes(it));
+  const getRequests = () =>
+    methods.filter((name) => !["ListMembers", "Get", "Status"].includes(name));
   return { methods, getRequests, servers };
 }
 
@@ -51,7 +52,7 @@ async function serveSilence() {
   const sockets: Socket[] = [];
   const server = createServer((socket) => sockets.push(socket.on("error", () => {}).resume()));
   await once(server.listen(0, "127.0.0.1"), "listening");
-  closeAfterTest({ close: () => (sockets.forEach((it) => it.destroy()), server.close()) });
+  closeAfterTest({ close: () => (sockets.forEach((socket) => socket.destroy()), server.close()) });
   return { port: (server.address() as AddressInfo).port, sockets };
 }
 

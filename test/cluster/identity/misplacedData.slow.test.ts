@@ -48,13 +48,13 @@ async function startWithData(size = 3) {
   const [dataDir, nodes] = [tempDir(), await findFreeAddresses(size)];
   const running = await Promise.all(nodes.map((_, id) => run(dataDir, nodes, id)));
   await closeAfterTest(new Clerk(nodes)).put("x", "kept");
-  await eventually("all members", async () => running.every((it) => !it.raft.isJoining));
+  await eventually("all members", async () => running.every((node) => !node.raft.isJoining));
   return {
     dataDir,
     nodes,
     start: (id: number) => run(dataDir, nodes, id),
     stop: (id: number) => running[id]!.stop(),
-    stopAll: () => Promise.all(running.map((it) => it.stop())),
+    stopAll: () => Promise.all(running.map((node) => node.stop())),
   };
 }
 
@@ -62,15 +62,15 @@ function read({ host, port }: Address): Promise<string | undefined> {
   return closeAfterTest(new Clerk([{ host, port }], { discover: false })).get("x");
 }
 
-describe("a copy of a stopped member's directory", () => {
-  async function copyMember() {
-    const [cluster, dataDir] = [await startWithData(), tempDir()];
-    await cluster.stop(2);
-    await cp(path.join(cluster.dataDir, "node2"), path.join(dataDir, "node2"), { recursive: true });
-    const [a, b, own] = (await findFreeAddresses(3)) as [Address, Address, Address];
-    return { cluster, dataDir, a, b, own };
-  }
+async function copyMember() {
+  const [cluster, dataDir] = [await startWithData(), tempDir()];
+  await cluster.stop(2);
+  await cp(path.join(cluster.dataDir, "node2"), path.join(dataDir, "node2"), { recursive: true });
+  const [a, b, own] = (await findFreeAddresses(3)) as [Address, Address, Address];
+  return { cluster, dataDir, a, b, own };
+}
 
+describe("a copy of a stopped member's directory", () => {
   it("does not start with the config file of another cluster, until --join says that it has moved", async () => {
     const { cluster, dataDir, a, b, own } = await copyMember();
     const member = cluster.nodes[0]!;
@@ -131,7 +131,7 @@ it("a copy of an embedded node does not start with other peers, until they inclu
   await whenReady(nodes);
   await nodes[2]!.close();
   const copy = { ...plan[2]!, address: staging[2]!.address, peers: staging[2]!.peers };
-  const error = await startNode(copy).then(closeAfterTest, (it: unknown) => it);
+  const error = await startNode(copy).then(closeAfterTest, (reason: unknown) => reason);
   expect(String(error)).toMatch(/add \S+ to "peers"/);
   const member = /add (\S+) to/.exec(String(error))![1]!;
   const moved = await start({ ...copy, peers: [...copy.peers, member] });
