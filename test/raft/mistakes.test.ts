@@ -117,27 +117,27 @@ test.each<[string, (buffer: Buffer) => Iterable<Uint8Array>]>([
 
 const peersOf = (count: number) => [null, ...Array.from({ length: count - 1 }, silentPeer)];
 
-describe("the number of peers", () => {
-  async function start(disk: MemoryDisk, count: number) {
-    const persister = closeAfterTest(await open(disk));
-    const raft = new Raft();
-    closeLater(() => raft.stop());
-    const applyChan = new ApplyChan(raft.options);
-    return {
-      raft,
-      persister,
-      applyChan,
-      init: (n = count) => raft.init(peersOf(n), 0, persister, applyChan),
-    };
-  }
+async function prepareRaft(disk: MemoryDisk, count: number) {
+  const persister = closeAfterTest(await open(disk));
+  const raft = new Raft();
+  closeLater(() => raft.stop());
+  const applyChan = new ApplyChan(raft.options);
+  return {
+    raft,
+    persister,
+    applyChan,
+    init: (n = count) => raft.init(peersOf(n), 0, persister, applyChan),
+  };
+}
 
+describe("the number of peers", () => {
   test.each([1, 2, 5])("can't change from 3 to %i, and init can be tried again", async (count) => {
     const disk = new MemoryDisk();
-    const first = await start(disk, 3);
+    const first = await prepareRaft(disk, 3);
     first.init();
     await first.raft.stop();
     await first.persister.close();
-    const second = await start(disk, count);
+    const second = await prepareRaft(disk, count);
     expect(() => second.init()).toThrow(`a cluster of 3, but peers lists ${count}`);
     second.init(3);
     expect(second.raft.status().role).not.toBe("leader");
@@ -145,7 +145,7 @@ describe("the number of peers", () => {
 
   test("is on disk before the first entry is applied", async () => {
     const disk = new MemoryDisk();
-    const first = await start(disk, 1);
+    const first = await prepareRaft(disk, 1);
     let resolve!: () => void;
     const recording = new Promise<void>((done) => (resolve = done));
     const record = first.persister.recordPeerCount.bind(first.persister);

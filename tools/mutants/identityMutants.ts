@@ -182,14 +182,14 @@ export const identityMutants: readonly Mutant[] = (
     [
       "identity: other names taken for a clone",
       "a node that reaches its peers by other names does not start",
-      "cluster/identity/misplacedData.ts",
+      "cluster/node/misplacedData.ts",
       "if ([...(await survey.run(configured)).values()].some(isOurs)) return;",
       "",
     ],
     [
       "identity: recorded address taken for a clone",
       "a node whose listed peer is down does not start",
-      "cluster/identity/misplacedData.ts",
+      "cluster/node/misplacedData.ts",
       " || members.some((it) => isAt(it, configured))",
       "",
     ],

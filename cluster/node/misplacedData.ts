@@ -6,12 +6,12 @@ import { ConfigError } from "../../lib/configError.js";
 import { StorageError } from "../../lib/files/storageError.js";
 import type { StorageFs } from "../../lib/files/storageFs.js";
 import { findMember, type Members } from "../../raft/core/index.js";
-import type { NodeSite } from "../node/nodeBootstrap.js";
-import type { DirectoryRules } from "../node/nodeStorage.js";
+import { isAt } from "../identity/decideStart.js";
+import type { Sighting, Survey } from "../identity/probes.js";
+import { listIfExists } from "../identity/quarantine.js";
 import { findNodeIds } from "../nodeDirectories.js";
-import { isAt } from "./decideStart.js";
-import type { Sighting, Survey } from "./probes.js";
-import { listIfExists } from "./quarantine.js";
+import type { NodeSite } from "./nodeBootstrap.js";
+import type { DirectoryRules } from "./nodeStorage.js";
 
 interface DirectoryConfig {
   readonly bootstrap: NodeSite;
