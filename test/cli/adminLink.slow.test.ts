@@ -51,6 +51,11 @@ test("clientAccess=anyone needs no token", async () => {
   expect(await outputOf(link())).toBe(`${url}\n`);
 });
 
+test("the link to a port on all interfaces names loopback", async () => {
+  const { url, link } = await startCluster(1, { clientAccess: "anyone", adminHost: "0.0.0.0" });
+  expect(await outputOf(link())).toBe(`${url}\n`);
+});
+
 test("a link expires", async () => {
   const { url, link } = await startCluster();
   const [short, long] = [await outputOf(link("--minutes", "5")), await outputOf(link())];
