@@ -3,6 +3,7 @@
 import path from "node:path";
 import { canonicalAddress, formatAddress, parseAddress } from "../../lib/address.js";
 import { ConfigError } from "../../lib/configError.js";
+import { delay, type Environment } from "../../lib/environment.js";
 import { StorageError } from "../../lib/files/storageError.js";
 import type { StorageFs } from "../../lib/files/storageFs.js";
 import { findMember, type Members } from "../../raft/core/index.js";
@@ -16,9 +17,14 @@ import type { DirectoryRules } from "./nodeStorage.js";
 interface DirectoryConfig {
   readonly bootstrap: NodeSite;
   readonly dataDir: string;
+  readonly environment: Environment;
   readonly fs: StorageFs;
   readonly rules: DirectoryRules;
 }
+
+/** A load balancer may pass a probe to a node that is down, such as this one, so one failure proves nothing. */
+const maxSurveys = 5;
+const surveyPauseMs = 100;
 
 /**
  * A restarted node dials the members that its directory records, whatever its configuration says. If the configuration
@@ -27,7 +33,7 @@ interface DirectoryConfig {
  * @throws ConfigError
  */
 export async function checkNotCloned(
-  { bootstrap, dataDir }: DirectoryConfig,
+  { bootstrap, dataDir, environment }: DirectoryConfig,
   { members, clusterId }: Members,
   found: ReadonlyMap<string, Sighting>,
   survey: Survey,
@@ -48,7 +54,10 @@ export async function checkNotCloned(
   const running = members.flatMap((it) => it.addresses).find((it) => isOurs(found.get(it)));
   if (running === undefined) return;
   // The configuration may reach the same nodes by other names, or through a tunnel or a load balancer.
-  if ([...(await survey.run(configured)).values()].some(isOurs)) return;
+  for (let count = 0; count < maxSurveys; count++) {
+    if (count > 0) await delay(environment, surveyPauseMs);
+    if ([...(await survey.run(configured)).values()].some(isOurs)) return;
+  }
   const ifMoved =
     bootstrap.id === undefined ? `add ${running} to "peers"` : `start it with --join ${running}`;
   const problem = `the data belongs to the cluster that runs at ${running}, but the configuration lists none of its nodes. To clone a cluster, restore a backup instead of copying a directory. If this node has moved, ${ifMoved}`;

@@ -187,6 +187,13 @@ export const identityMutants: readonly Mutant[] = (
       "",
     ],
     [
+      "identity: one failed probe proves a clone",
+      "a moved node behind a load balancer does not start",
+      "cluster/identity/misplacedData.ts",
+      "count < maxSurveys",
+      "count < 1",
+    ],
+    [
       "identity: recorded address taken for a clone",
       "a node whose listed peer is down does not start",
       "cluster/node/misplacedData.ts",

@@ -1,8 +1,10 @@
 /** Starts with a configuration that does not describe the data directory, and correct starts that resemble them. */
 
 import { cp, readdir, rm } from "node:fs/promises";
+import net from "node:net";
 import path from "node:path";
-import { describe, expect, it } from "vitest";
+import { pipeline } from "node:stream";
+import { describe, expect, it, onTestFinished } from "vitest";
 import { Clerk } from "../../../clerk/index.js";
 import { createBootstrap } from "../../../cluster/node/nodeBootstrap.js";
 import { formatConfigFile, MprpcConfig } from "../../../config/mprpcConfig.js";
@@ -15,6 +17,7 @@ import { planInstances, start, whenReady } from "../../embed/instances.js";
 import { eventually } from "../../support/eventually.js";
 import { closeAfterTest } from "../../support/fixtures.js";
 import { freePorts } from "../../support/freePorts.js";
+import { listenOnLoopback } from "../../support/listen.js";
 import { tempDir } from "../../support/tempDir.js";
 
 type Address = { readonly host: string; readonly port: number };
@@ -70,6 +73,16 @@ async function copyMember() {
   return { cluster, dataDir, a, b, own };
 }
 
+/** Balances connections round-robin, without health checks. */
+async function startLoadBalancer(at: Address, backends: readonly Address[]): Promise<void> {
+  let count = 0;
+  const server = net.createServer((client) => {
+    pipeline(client, net.connect(backends[count++ % backends.length]!), client, () => {});
+  });
+  onTestFinished(() => void server.close());
+  await listenOnLoopback(server, at.port);
+}
+
 describe("a copy of a stopped member's directory", () => {
   it("does not start with the config file of another cluster, until --join says that it has moved", async () => {
     const { cluster, dataDir, a, b, own } = await copyMember();
@@ -103,6 +116,13 @@ describe("a copy of a stopped member's directory", () => {
   it("starts if the file has other names for the members, as with a tunnel", async () => {
     const { cluster, dataDir, b, own } = await copyMember();
     await run(dataDir, [{ host: "localhost", port: cluster.nodes[0]!.port }, b, own], 2);
+    expect(await read(own)).toBe("kept");
+  });
+
+  it("starts behind a load balancer that first tries the nodes that are down", async () => {
+    const { cluster, dataDir, a, b, own } = await copyMember();
+    await startLoadBalancer(a, [own, cluster.nodes[2]!, cluster.nodes[0]!]);
+    await run(dataDir, [a, b, own], 2);
     expect(await read(own)).toBe("kept");
   });
 });
