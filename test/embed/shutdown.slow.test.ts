@@ -44,15 +44,17 @@ test("close stores the results of the jobs and the cron run that finish meanwhil
   const node = await start({ dataDir });
   const queue = new Queue(node.clerk, "emails");
   let running = 0;
-  const finishLate = async ({ signal }: { signal: AbortSignal }): Promise<void> => {
+  const closing = new AbortController();
+  const finishLate = async (): Promise<void> => {
     running++;
-    await once(signal, "abort");
+    await once(closing.signal, "abort");
     await sleep(200);
   };
   for (const message of "abcde") await queue.enqueue(message);
   queue.work(finishLate, { concurrency: 4 });
   cron(node.clerk, "report", "* * * * * *", finishLate);
   await eventually("all runs to start", async () => running === 5);
+  closing.abort();
   await node.close();
 
   const { clerk } = await start({ dataDir });

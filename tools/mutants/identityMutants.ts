@@ -189,7 +189,7 @@ export const identityMutants: readonly Mutant[] = (
     [
       "identity: one failed probe proves a clone",
       "a moved node behind a load balancer does not start",
-      "cluster/identity/misplacedData.ts",
+      "cluster/node/misplacedData.ts",
       "count < maxSurveys",
       "count < 1",
     ],

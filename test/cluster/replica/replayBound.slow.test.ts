@@ -82,7 +82,7 @@ test("serializing a snapshot yields to the event loop, however large its writes 
   let nowMs = 0;
   const { snapshots } = await openSnapshots(new MemoryDisk(), () => nowMs, 1024 * KiB);
   const stallsMs: Promise<number>[] = [];
-  function* serialize(): Generator<Uint8Array> {
+  async function* serialize(): AsyncGenerator<Uint8Array> {
     while (nowMs < 100) {
       const startMs = nowMs++;
       stallsMs.push(setImmediate().then(() => nowMs - startMs));
