@@ -1,4 +1,4 @@
-import { attachUnknownFields, restoreUnknownFields } from "./unknownFields.js";
+import { attachUnknownFields, restoreUnknownFields, type UnknownFields } from "./unknownFields.js";
 
 /** Matches whole strings, so that the digits within one are not taken for a number. */
 const stringsAndNumbers = /"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.eE+-]*/g;
@@ -13,7 +13,7 @@ export class JsonEdit {
    * application's codec, such as one that encrypts.
    */
   static current: JsonEdit | undefined;
-  #hasUnknownFields = false;
+  readonly #unknownFields: UnknownFields = new Map();
   /** The stored integers that parsing has changed, by their rounded form. */
   readonly #rounded = new Map<string, string>();
 
@@ -34,9 +34,7 @@ export class JsonEdit {
       for (const [token] of stored.matchAll(stringsAndNumbers))
         if (isRoundedInteger(token)) this.#rounded.set(String(Number(token)), token);
     if (!hasSchema) return parsed;
-    return attachUnknownFields(parsed, JSON.parse(stored), () => {
-      this.#hasUnknownFields = true;
-    }) as Value;
+    return attachUnknownFields(parsed, JSON.parse(stored), this.#unknownFields) as Value;
   }
 
   /**
@@ -48,9 +46,10 @@ export class JsonEdit {
     encoded: string,
     readsTheSame: (candidate: string) => boolean,
   ): string {
-    const whole = this.#hasUnknownFields
-      ? restoreUnknownFields(encoded, value, readsTheSame)
-      : encoded;
+    const whole =
+      this.#unknownFields.size > 0
+        ? restoreUnknownFields(encoded, value, this.#unknownFields, readsTheSame)
+        : encoded;
     if (this.#rounded.size > 0)
       // Converting the number to a string comes too late, so a quoted form counts too.
       for (const [token] of whole.matchAll(stringsAndNumbers))

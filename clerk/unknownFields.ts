@@ -6,22 +6,25 @@
 type Fields = Record<string, unknown>;
 type Field = [name: string, value: unknown];
 
-/** Describes the symbols. Each object has its own, so that spreading two objects into one keeps the fields of both. */
-const symbolName = "mprpc-raft.unknownFields";
+/**
+ * The unknown fields of the objects in one stored value. Each object has its own symbol, so that spreading two objects
+ * into one keeps the fields of both. An object that is copied to another key leaves its fields behind.
+ */
+export type UnknownFields = Map<symbol, readonly Field[]>;
 
 /**
  * Returns `parsed` with the fields that only `stored` has attached to its objects.
  * @param parsed the schema's result for `stored`.
- * @param onFound is called for each object that has such fields.
+ * @param found receives the fields.
  */
 export function attachUnknownFields(
   parsed: unknown,
   stored: unknown,
-  onFound: () => void,
+  found: UnknownFields,
 ): unknown {
   if (Array.isArray(parsed) && Array.isArray(stored)) {
     const items = mapWithOrigins(parsed, stored, (item, origin) =>
-      attachUnknownFields(item, origin, onFound),
+      attachUnknownFields(item, origin, found),
     );
     return items.every((item, at) => item === parsed[at]) ? parsed : items;
   }
@@ -30,14 +33,15 @@ export function attachUnknownFields(
   const unknown: Field[] = [];
   for (const [name, value] of Object.entries(stored)) {
     if (Object.hasOwn(parsed, name)) {
-      const attached = attachUnknownFields(parsed[name], value, onFound);
+      const attached = attachUnknownFields(parsed[name], value, found);
       if (!Object.is(attached, parsed[name])) added.push([name, attached]);
     } else unknown.push([name, value]);
   }
   if (unknown.length > 0) {
-    // A function, so that logging the object does not print values that its schema hides.
-    added.push([Symbol(symbolName), () => unknown]);
-    onFound();
+    // The object holds only the symbol, so that logging it does not print values that its schema hides.
+    const symbol = Symbol("mprpc-raft.unknownFields");
+    added.push([symbol, true]);
+    found.set(symbol, unknown);
   }
   if (added.length === 0) return parsed;
   // A plain object may be frozen, or be a default that other keys share. An instance of a class can't be copied.
@@ -54,11 +58,12 @@ export function attachUnknownFields(
 export function restoreUnknownFields(
   encoded: string,
   value: unknown,
+  found: UnknownFields,
   readsTheSame: (candidate: string) => boolean,
 ): string {
   const known: unknown = JSON.parse(encoded);
   const restore = (keeps: (name: string) => unknown): string =>
-    JSON.stringify(merge(known, value, keeps));
+    JSON.stringify(merge(known, value, found, keeps));
   const names = new Set<string>();
   const whole = restore((name) => names.add(name));
   if (names.size === 0 || readsTheSame(whole)) return whole;
@@ -78,20 +83,22 @@ export function restoreUnknownFields(
   return restore((name) => kept.has(name));
 }
 
-function merge(known: unknown, value: unknown, keeps: (name: string) => unknown): unknown {
+function merge(
+  known: unknown,
+  value: unknown,
+  found: UnknownFields,
+  keeps: (name: string) => unknown,
+): unknown {
   if (Array.isArray(known) && Array.isArray(value))
-    return mapWithOrigins(known, value, (item, origin) => merge(item, origin, keeps));
+    return mapWithOrigins(known, value, (item, origin) => merge(item, origin, found, keeps));
   if (!isRecord(known) || !isRecord(value)) return known;
-  const fields = Object.entries(known).map(([name, it]) => [name, merge(it, value[name], keeps)]);
-  const unknown = getUnknownFields(value);
+  const fields = Object.entries(known).map(([name, it]) => [
+    name,
+    merge(it, value[name], found, keeps),
+  ]);
+  const unknown = Object.getOwnPropertySymbols(value).flatMap((symbol) => found.get(symbol) ?? []);
   const kept = unknown.filter(([name]) => !Object.hasOwn(known, name) && keeps(name));
   return Object.fromEntries([...fields, ...kept]);
-}
-
-function getUnknownFields(value: object): Field[] {
-  return Object.getOwnPropertySymbols(value)
-    .filter(({ description }) => description === symbolName)
-    .flatMap((symbol) => (Reflect.get(value, symbol) as () => Field[])());
 }
 
 /** Maps each item of a schema's result together with its input, which has another index if the schema sorts or filters. */

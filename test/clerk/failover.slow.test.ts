@@ -5,6 +5,8 @@ import type { Clerk, ClerkError } from "../../clerk/index.js";
 import { eventually } from "../support/eventually.js";
 import { startNodes } from "../support/fixtures.js";
 import type { InProcessCluster } from "../support/inProcessCluster.js";
+import { Prng } from "../support/prng.js";
+import { Transfers } from "./transfers.js";
 
 let cluster: InProcessCluster;
 beforeEach(async () => void (cluster = await startNodes(3)));
@@ -68,6 +70,25 @@ test("updates with signals take effect as they report", async () => {
     (id) => !errors.has(id) || (errors.get(id)!.mayHaveHappened && stored.includes(id)),
   );
   expect(stored.toSorted((a, b) => a - b)).toEqual(expected);
+});
+
+test("transfers between accounts are strictly serializable", async () => {
+  const transfers = new Transfers(new Prng(1).float);
+  const clerks = [cluster.clerk(), cluster.clerk(), cluster.clerk()];
+  const state = { successes: 0, isOver: false };
+  const callers = Array.from({ length: 24 }, async (_, caller) => {
+    for (let turn = 0; !state.isOver; turn++) {
+      const signal = turn % 5 === 0 ? AbortSignal.timeout(caller % 7) : undefined;
+      if (await transfers.run(clerks[caller % 3]!, { signal })) state.successes++;
+    }
+  });
+  await eventually("transfers before the crash", async () => state.successes >= 100);
+  await crashLeader();
+  const goal = state.successes + 100;
+  await eventually("transfers after the crash", async () => state.successes >= goal);
+  state.isOver = true;
+  await Promise.all(callers);
+  await transfers.check(cluster.clerk());
 });
 
 test("a loop that rewrites its values outlasts the history", async () => {
