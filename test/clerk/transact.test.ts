@@ -220,7 +220,7 @@ describe("in virtual time", () => {
 
   it("the callers of one Clerk need at most two runs each", async () => {
     const numbers = connect();
-    expect(await countRuns(Array(200).fill([numbers, "n"]), 2)).toBeLessThanOrEqual(2 * 400);
+    expect(await countRuns(Array.from({ length: 200 }, () => [numbers, "n"]), 2)).toBeLessThanOrEqual(2 * 400);
   });
 
   it("callers of different keys don't conflict", async () => {
@@ -267,5 +267,5 @@ it.each([1, 2, 3, 4])("transfers under faults are strictly serializable, seed %i
   await cluster.wait(transfers.check(clerks[0]!));
   const outcomes = transfers.calls.map(({ outcome }) => outcome);
   expect(outcomes).toEqual(expect.arrayContaining(["transferred", "wrote nothing"]));
-  expect(outcomes.some((it) => it === "failed" || it === "unknown")).toBe(true);
+  expect(outcomes.includes("failed") || outcomes.includes("unknown")).toBe(true);
 });

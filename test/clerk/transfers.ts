@@ -1,4 +1,5 @@
 /** Transfers between accounts through `transact`, and a check that their history is strictly serializable. */
+// oxlint-disable vitest/no-standalone-expect -- The tests call these methods.
 
 import { expect } from "vitest";
 import { ClerkError, type CallOptions, type Clerk } from "../../clerk/index.js";
