@@ -87,7 +87,8 @@ export class Transact<In, Out, Result> {
     transaction: Transaction<In, Out>,
   ): Promise<PromiseSettledResult<Awaited<Result>>> {
     const { timeoutMs, signal } = this.#options;
-    if (timeoutMs <= 0 || signal?.aborted) throw this.#toStopError();
+    if (timeoutMs <= 0 || signal?.aborted)
+      throw this.#toStopError("the transaction was not applied");
     let settled: PromiseSettledResult<Awaited<Result>> | undefined;
     const call = async (): Promise<Awaited<Result>> =>
       await this.#work(new TransactionAttempt(state, transaction));
@@ -99,7 +100,9 @@ export class Transact<In, Out, Result> {
     if (settled === undefined) {
       // A read has the same deadline, and its error says what is wrong with the cluster.
       await Promise.all(state.reads.pending);
-      throw this.#toStopError();
+      throw this.#toStopError(
+        "the transaction was not applied, because its function has not returned",
+      );
     }
     if (settled.status === "fulfilled" && state.reads.pending.size > 0)
       throw invalidArgument(
@@ -131,9 +134,8 @@ export class Transact<In, Out, Result> {
     return settleWithin(this.#calls.environment, timerMs, [until], this.#options.signal);
   }
 
-  #toStopError(): ClerkError {
+  #toStopError(text: string): ClerkError {
     const { signal } = this.#options;
-    const text = "the transaction was not applied, because its function has not returned";
     return signal?.aborted
       ? new ClerkError("CANCELLED", text, { cause: signal.reason })
       : new ClerkError("TIMEOUT", text);

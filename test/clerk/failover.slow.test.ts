@@ -88,7 +88,7 @@ test("transfers between accounts are strictly serializable", async () => {
   await eventually("transfers after the crash", async () => state.successes >= goal);
   state.isOver = true;
   await Promise.all(callers);
-  await transfers.check(cluster.clerk());
+  await expect(transfers.check(cluster.clerk())).resolves.toBeUndefined();
 });
 
 test("a loop that rewrites its values outlasts the history", async () => {

@@ -1,8 +1,12 @@
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from "vitest";
 import { z } from "zod";
 import type { Clerk, Namespace, TransactionAttempt } from "../../clerk/index.js";
+import { start } from "../embed/instances.js";
+import { addUser, startSecured } from "../support/access.js";
 import { eventually } from "../support/eventually.js";
+import { closeAfterTest } from "../support/fixtures.js";
 import { InProcessCluster } from "../support/inProcessCluster.js";
+import { tempDir } from "../support/tempDir.js";
 import { FakeCluster } from "./fakeCluster.js";
 import { getFailure } from "./harness.js";
 import { Transfers } from "./transfers.js";
@@ -109,6 +113,13 @@ describe("on a real node", () => {
     expect(await stored()).toEqual({});
   });
 
+  it("does not call or blame the function if the signal is already aborted", async () => {
+    const call = numbers.transact(() => expect.unreachable(), { signal: AbortSignal.abort() });
+    const error = await getFailure(call);
+    expect(error).toMatchObject({ code: "CANCELLED", mayHaveHappened: false });
+    expect(error.message).not.toContain("function");
+  });
+
   it("rejects a namespace of another Clerk", async () => {
     const call = numbers.transact((tx) => void tx.in(cluster.clerk()));
     await expect(call).rejects.toThrow("the same Clerk");
@@ -186,6 +197,34 @@ describe("on a real node", () => {
   });
 });
 
+it("reads one revision of an embedded node's empty store", async () => {
+  const { clerk } = await start({ dataDir: tempDir() });
+  const seen: unknown[] = [];
+  await clerk.transact(async (tx) => {
+    const a = await tx.get("a");
+    if (seen.length === 0) await clerk.transaction().put("a", "1").put("b", "1").commit();
+    seen.push(`${a} ${await tx.get("b")}`);
+    tx.add("runs", 1);
+  });
+  expect([...seen, await clerk.get("runs")]).toEqual(["undefined undefined", "1 1", "1"]);
+});
+
+it("a read-only user can read its own keys, and nothing else", async () => {
+  const cluster = closeAfterTest(await startSecured(1));
+  await addUser(cluster, "ada", [{ prefix: Buffer.from("own/"), read: true }]);
+  const [root, ada] = [cluster.clerkAs("root"), cluster.clerkAs("ada")];
+  const result = await ada.transact(async (tx) => {
+    const [a, b] = await Promise.all([tx.get("own/a"), tx.get("own/b")]);
+    if (a === undefined) await root.put("own/a", "1");
+    return [a, b];
+  });
+  expect(result).toEqual(["1", undefined]);
+  const denied = { code: "PERMISSION_DENIED", mayHaveHappened: false };
+  await expect(ada.transact((tx) => tx.get("other"))).rejects.toMatchObject(denied);
+  const write = ada.transact(async (tx) => tx.put("own/a", `${await tx.get("own/a")}0`));
+  await expect(write).rejects.toMatchObject(denied);
+});
+
 describe("in virtual time", () => {
   let cluster: FakeCluster;
   beforeEach(() => void (cluster = new FakeCluster()));
@@ -220,7 +259,12 @@ describe("in virtual time", () => {
 
   it("the callers of one Clerk need at most two runs each", async () => {
     const numbers = connect();
-    expect(await countRuns(Array.from({ length: 200 }, () => [numbers, "n"]), 2)).toBeLessThanOrEqual(2 * 400);
+    expect(
+      await countRuns(
+        Array.from({ length: 200 }, () => [numbers, "n"]),
+        2,
+      ),
+    ).toBeLessThanOrEqual(2 * 400);
   });
 
   it("callers of different keys don't conflict", async () => {
