@@ -1,0 +1,189 @@
+/** The functions in docs/guides/patterns.md, under concurrency and faults. The package tests check the page's own output. */
+
+import { readFileSync } from "node:fs";
+import { transformSync } from "esbuild";
+import { expect, test } from "vitest";
+import { runProgram } from "../embed/instances.js";
+import { tempDir } from "../support/tempDir.js";
+
+const blocks = readFileSync("docs/guides/patterns.md", "utf8").match(
+  /(?<=^```ts\n).*?(?=^```$)/gms,
+)!;
+
+/** Runs `scenario` after the blocks that declare `toKey` and `name`, on a new node. */
+async function run(name: string, scenario: string): Promise<{ code: number | null; err: string }> {
+  const declarations = blocks.filter((block) => RegExp(`function (toKey|${name})\\(`).test(block));
+  const { code: guide } = transformSync(declarations.join(""), {
+    loader: "ts",
+    tsconfigRaw: { compilerOptions: { verbatimModuleSyntax: true } },
+  });
+  const { code, err } = await runProgram(`import assert from "node:assert/strict";
+    import { randomUUID } from "node:crypto";
+    import { once } from "node:events";
+    const node = await startNode({ dataDir: ${JSON.stringify(tempDir())} });
+    const { clerk } = node;
+    const times = (length, make) => Array.from({ length }, (_, at) => make(at));
+    async function until(isDone) {
+      while (!(await isDone())) await new Promise((resolve) => setTimeout(resolve, 10));
+    }
+    ${guide}
+    ${scenario}
+    await node.close();`).result();
+  return { code, err };
+}
+
+const passed = { code: 0, err: "" };
+
+test("keys from several parts sort part by part, and don't collide", async () => {
+  const scenario = String.raw`
+    const chars = ["", "\0", "\n", " ", "!", "#", "$", "%", "%23", "&", "-", "/", "9", "a", "\uffff", "😀"];
+    const texts = [...new Set(chars.flatMap((a) => chars.map((b) => a + b)))];
+    texts.sort((a, b) => Buffer.compare(Buffer.from(a), Buffer.from(b)));
+    const rows = texts.flatMap((text) => [0, 9, 10, 2 ** 53 - 1].map((number) => [text, number]));
+    const table = clerk.namespace("table/");
+    await Promise.all(rows.map((row) => table.put(toKey(...row), "")));
+    const listed = (await table.list().toArray()).map(({ key }) => fromKey(key));
+    assert.deepEqual(listed.map(([text, number]) => [text, Number(number)]), rows);
+    for (const text of chars) assert.equal(await table.count({ prefix: toKey(text) }), 4);
+    for (const bad of [-1, 1.5, NaN, 2 ** 53, undefined]) assert.throws(() => toKey(bad), RangeError);`;
+  expect(await run("toKey", scenario)).toEqual(passed);
+});
+
+test("the non-unique index matches its records after concurrent changes", async () => {
+  const scenario = `
+    await clerk.deleteRange({ prefix: "" });
+    const cities = ["a", "a#", "a/b", "", null];
+    await Promise.all(times(200, async (at) => {
+      const city = cities[(at >> 1) % 5];
+      await saveShop("#" + (at % 7), city === null ? null : { city });
+      for (const shop of await findShops("a")) assert.equal(shop.city, "a");
+    }));
+    for (const _ of [1, 2]) await saveShop("same", { city: "a" });
+    const stored = (await shops.list().toArray()).map(({ key, value }) => ({ ...value, id: key }));
+    assert.equal(await shopsByCity.count(), stored.length);
+    for (const city of cities.slice(0, -1))
+      assert.deepEqual(await findShops(city), stored.filter((shop) => shop.city === city));`;
+  expect(await run("saveShop", scenario)).toEqual(passed);
+});
+
+test("the audit trail has every change in order, also of a record that is created again", async () => {
+  const scenario = `
+    await Promise.all(times(100, (at) => setPrice(at % 2 ? "9" : "99", at, "ada")));
+    const last = await prices.get("9");
+    await prices.delete("9");
+    await setPrice("9", -1, "eve");
+    const entries = (await trail.list({ prefix: toKey("9") }).toArray()).map(({ value }) => value);
+    assert.deepEqual(entries.pop(), { by: "eve", to: -1 });
+    assert.equal(entries.length, 50);
+    assert.deepEqual([...entries.map(({ from }) => from), last], [undefined, ...entries.map(({ to }) => to)]);`;
+  expect(await run("setPrice", scenario)).toEqual(passed);
+});
+
+test("server-sent events reach a reading client, and the others are dropped", async () => {
+  const scenario = String.raw`
+    import { createServer, get } from "node:http";
+    import { createInterface } from "node:readline";
+    const server = createServer().listen(0, "127.0.0.1");
+    await once(server, "listening");
+    const store = clerk.json("flag/");
+    async function connect() {
+      const request = get({ host: "127.0.0.1", port: server.address().port, agent: false });
+      const [, response] = await once(server, "request");
+      return { request: request.on("error", () => {}), response };
+    }
+    async function subscribe() {
+      const { request, response } = await connect();
+      streamFlags(response);
+      return (await once(request, "response"))[0].on("error", () => {});
+    }
+    async function follow() {
+      const state = new Map();
+      const lines = createInterface(await subscribe()).on("error", () => {});
+      lines.on("line", (line) => {
+        if (!line.startsWith("data: ")) return assert.match(line, /^(event: (reset|change)|:|)$/);
+        for (const { key, value } of JSON.parse(line.slice(6)))
+          if (value === undefined) state.delete(key);
+          else state.set(key, value);
+      });
+      return state;
+    }
+
+    const early = await connect();
+    early.request.destroy();
+    await once(early.response, "close");
+    streamFlags(early.response);
+    (await subscribe()).destroy();
+    await until(() => maxBacklogs.size === 0);
+
+    const [reader] = [await follow(), await subscribe()];
+    const odd = "a\n\nevent: x\r\ndata: y";
+    await store.transaction().put(odd, odd).put("__proto__", null).put("gone", 1).commit();
+    await store.delete("gone");
+    // The state outgrows the backlog's limit, which must not keep a new client from starting.
+    for (let at = 0; at < 6 || maxBacklogs.size > 1; at++) {
+      const value = String(at).padEnd(1e6);
+      await store.put("large" + (at % 6), value);
+      await until(() => reader.get("large" + (at % 6)) === value);
+    }
+    // Waiting for a future revision restarts the watch, which misses these writes.
+    const prototype = Object.getPrototypeOf(store);
+    const { watchRange } = prototype;
+    prototype.watchRange = async function* (...args) {
+      await store.transaction().delete("large0").put("missed", 1).commit();
+      yield* watchRange.apply(this, args);
+    };
+    await flags.waitFor((await clerk.put("other", "")).revision + 1);
+    await until(() => reader.has("missed"));
+    const late = await follow();
+    await store.put("last", true);
+    await until(() => reader.has("last") && late.has("last"));
+    const stored = new Map((await store.list().toArray()).map(({ key, value }) => [key, value]));
+    assert.deepEqual([reader, late], [stored, stored]);
+    ${blocks.find((block) => block.includes("flags.stop()"))}
+    await once(server.close(), "close");`;
+  expect(await run("streamFlags", scenario)).toEqual(passed);
+});
+
+test("deleting a tenant waits for its tasks, and leaves no key of it and all of the others", async () => {
+  const scenario = `
+    const listKeys = async () => {
+      const lists = ["", ".mprpc/"].map((prefix) => clerk.list({ prefix }).toArray());
+      return (await Promise.all(lists)).flat().map(({ key }) => key);
+    };
+    for (const id of ["99", "9#", "9/"]) {
+      await getTenant(id).put("data", "");
+      await new Queue(getTenant(id), "jobs").enqueue("");
+    }
+    const others = await listKeys();
+
+    let [running, finish] = [0];
+    const finished = new Promise((resolve) => (finish = resolve));
+    const start = (tenant) => {
+      const work = async () => {
+        running++;
+        await finished;
+        await tenant.put(randomUUID(), "");
+      };
+      return [new Queue(tenant, "jobs").work(work), cron(tenant, "tick", "* * * * * *", work)];
+    };
+    await states.put("9", "active");
+    for (const delayMs of [0, 0, 0, 60_000]) await new Queue(getTenant("9"), "jobs").enqueue("", { delayMs });
+    const instances = times(2, () => serveTenant("9", start));
+    await until(() => running === 3);
+    // An earlier deletion was interrupted.
+    await states.put("9", "deleting");
+    const deletion = deleteTenant("9");
+    assert.equal(await Promise.race([deletion, sleep(300, "waiting")]), "waiting");
+    await serveTenant("9", assert.fail);
+    finish();
+    await Promise.all([deletion, ...instances]);
+    await serveTenant("9", assert.fail);
+    assert.deepEqual(await listKeys(), others);
+
+    await states.put("99", "active");
+    let isServing = false;
+    const serving = serveTenant("99", () => ((isServing = true), []));
+    await until(() => isServing);
+    await Promise.all([node.close(), serving]);`;
+  expect(await run("deleteTenant", scenario)).toEqual(passed);
+});
