@@ -1,7 +1,8 @@
 /** Encodings of keys and values in arguments and output: UTF-8, hexadecimal or escaped. */
 
 import { isUtf8 } from "node:buffer";
-import { escapeBytes, escapeControls, unescapeBytes } from "../../lib/escape.js";
+import { escapeBytes, escapeControls, quoteKey, unescapeBytes } from "../../lib/escape.js";
+import { reservedRange } from "../../proto/keyValue.js";
 import { UsageError } from "../commandLine.js";
 
 /** With neither flag, keys and values are UTF-8. */
@@ -40,13 +41,16 @@ export function parseLeaseId(text: string): Uint8Array {
 
 /**
  * Encodes bytes losslessly, for machine-readable output.
+ * @param key if `bytes` is a value, its key. An error names that instead, because the value may be a secret.
  * @throws Error if the notation can't represent `bytes`.
  */
-export function encodeBytes(bytes: Buffer, notation: Notation): string {
+export function encodeBytes(bytes: Buffer, notation: Notation, key?: Buffer): string {
   if (notation.hex === true) return bytes.toString("hex");
   if (notation.escaped === true) return escapeBytes(bytes);
   if (isUtf8(bytes)) return bytes.toString("utf8");
-  throw new Error(`${escapeBytes(bytes.subarray(0, 100))} is not UTF-8; use --hex or --escaped`);
+  const subject =
+    key === undefined ? `the key ${quoteKey(bytes)}` : `the value of ${quoteKey(key)}`;
+  throw new Error(`${subject} is not UTF-8; use --hex or --escaped`);
 }
 
 /** Formats bytes for display on a single line, with terminal control characters escaped. */
@@ -62,4 +66,21 @@ export function quoted(text: string): string {
 
 export function shorten(text: string): string {
   return text.length > 100 ? `${text.slice(0, 100)}...` : text;
+}
+
+export function formatKeyCount(count: number): string {
+  return count === 1 ? "1 key" : `${count} keys`;
+}
+
+export function startsWith(key: Uint8Array, prefix: Uint8Array): boolean {
+  return prefix.every((byte, at) => key[at] === byte);
+}
+
+export function isReserved(key: Uint8Array): boolean {
+  return startsWith(key, reservedRange.key);
+}
+
+/** Returns the prefix of the jobs, schedules and locks that belong to `prefix`. */
+export function toReserved(prefix: Uint8Array): Buffer {
+  return Buffer.concat([reservedRange.key, prefix]);
 }

@@ -8,6 +8,13 @@ import { displayBytes, encodeBytes, type Notation } from "./notation.js";
 /** The value is undefined in keys-only listings. */
 type FoundEntry = KeyValue<Buffer | undefined>;
 
+/** The keys that one revision has deleted. */
+export interface Deletion {
+  readonly revision: number;
+  count: number;
+  readonly firstKey: Buffer;
+}
+
 /** Rows are printed in batches of this size, with column widths computed per batch. */
 const rowsPerBatch = 500;
 
@@ -65,6 +72,12 @@ export class Printer {
     await this.#table(rows);
   }
 
+  async deletion({ revision, count, firstKey }: Deletion): Promise<void> {
+    const rows = this.#widths.length === 0 ? [["revision", "deleted", "first key"]] : [];
+    rows.push([String(revision), String(count), displayBytes(firstKey, this.#notation)]);
+    await this.#table(rows);
+  }
+
   json(value: object): Promise<void> {
     return this.#terminal.writeOut(`${printableJson(value)}\n`);
   }
@@ -73,7 +86,7 @@ export class Printer {
     return {
       ...entry,
       key: encodeBytes(keyBytes, this.#notation),
-      value: value === undefined ? undefined : encodeBytes(value, this.#notation),
+      value: value === undefined ? undefined : encodeBytes(value, this.#notation, keyBytes),
       lease: lease?.toString("hex"),
     };
   }
@@ -86,6 +99,10 @@ export class Printer {
       return { type, revision, entries: event.entries.map((entry) => this.entryToJson(entry)) };
     const { previous: _previous, ...entry } = event;
     return this.entryToJson(entry);
+  }
+
+  deletionToJson(deletion: Deletion): object {
+    return { ...deletion, firstKey: encodeBytes(deletion.firstKey, this.#notation) };
   }
 
   /** @param label the second column: the TTL of an entry, or the type of an event. */

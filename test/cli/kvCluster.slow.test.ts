@@ -101,9 +101,8 @@ describe("list, count and del", () => {
     ]);
     expect(await jsonOf(["add", "json/n", "-5"])).toEqual([{ value: -5 }]);
     expect(await jsonOf(["count", "json/"])).toEqual([{ count: 2 }]);
-    expect(await jsonOf(["del", "json/", "--prefix"])).toEqual([
-      { revision: revision + 2, count: 2 },
-    ]);
+    const { out } = await kv(["del", "json/", "--prefix", "--json"]);
+    expect(JSON.parse(out)).toEqual({ revision: revision + 2, count: 2 });
   });
 
   it("delete more keys than fit in one write", async () => {
@@ -131,7 +130,9 @@ describe("list, count and del", () => {
     await clerk.put("binary", Uint8Array.of(0xff));
     const failed = await kv(["get", "binary", "--json"]);
     expect(failed).toMatchObject({ code: 1, out: "" });
-    expect(failed.err).toContain("\\xff is not UTF-8; use --hex or --escaped");
+    expect(failed.err).toBe(
+      'mprpc-raft: the value of "binary" is not UTF-8; use --hex or --escaped\n',
+    );
     expect((await kv(["list", "binary"])).out).toContain("binary  \\xff\n");
   });
 });
@@ -199,7 +200,9 @@ describe("txn", () => {
     const ran = await kv(["txn", "--json"], JSON.stringify({ do: steps }));
     expect(await clerk.get("txn/once")).toBeDefined();
     expect(ran).toMatchObject({ code: 3, out: "" });
-    expect(ran.err).toMatch(/was applied, .*\\xff is not UTF-8; use --hex or --escaped/);
+    expect(ran.err).toMatch(
+      /was applied, but the value of ".*" is not UTF-8; use --hex or --escaped/,
+    );
   });
 
   it.each([

@@ -19,4 +19,28 @@ export const commandLineMutants: readonly Mutant[] = [
     from: "endsInByte || !lacksSeparator(namespace)",
     to: "true",
   },
+  {
+    name: "import without a check for absence",
+    breaks: "an import overwrites a key that another client has just created",
+    layer,
+    file: "cli/kv/importKeys.ts",
+    from: "transaction.check(key, null)",
+    to: "void key",
+  },
+  {
+    name: "export trusts the TTL of a replaced version",
+    breaks: "a key gets the deadline of another version",
+    layer,
+    file: "cli/kv/exportKeys.ts",
+    from: "current?.modRevision === entry.revision",
+    to: "current !== undefined",
+  },
+  {
+    name: "export lists without a revision",
+    breaks: "an export mixes revisions",
+    layer,
+    file: "cli/kv/exportKeys.ts",
+    from: "list({ prefix }, { revision })",
+    to: "list({ prefix })",
+  },
 ];

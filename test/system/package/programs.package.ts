@@ -226,25 +226,3 @@ it.each(["data-model", "locks"])("the code in docs/guides/%s.md runs", async (na
   const code = blocks(page, "ts").replace("nodes.conf", await startServer());
   expect(await runTyped(code)).toBe(blocks(page, "text"));
 });
-
-it("the program in docs/guides/backup.md brings back one prefix", async () => {
-  const page = readPage("docs/guides/backup.md");
-  const open = `import { bytes, startNode } from "mprpc-raft";
-    const { clerk } = await startNode({ dataDir: "live" });`;
-  await run(`${open}
-    import { execFileSync } from "node:child_process";
-    await clerk.put(Buffer.from("user:\\xff", "latin1"), Buffer.of(0xfe));
-    await clerk.put("user:expiring", "a", { ttlMs: 3_600_000 });
-    await clerk.put("user:leased", "a", { lease: await clerk.lease({ ttlMs: 3_600_000 }) });
-    for (const key of ["user:changed", "other"]) await clerk.put(key, "a");
-    execFileSync(process.execPath, [${JSON.stringify(mprpc)}, "backup", "app.backup", "-f", "live"]);
-    await clerk.deleteRange({ prefix: "" });
-    await clerk.put("user:changed", "b");`);
-  const restore = /restore app.backup --peers none[^`]*/.exec(page)![0];
-  await execute(process.execPath, [mprpc, ...restore.split(" ")], { cwd: dir });
-  await run(blocks(page, "js").replace(`"data"`, `"live"`));
-  const listed = await run(`${open}
-    for await (const { keyBytes, value, ttlMs } of clerk.withCodec(bytes).list())
-      console.log(keyBytes.toString("latin1"), value.toString("hex"), ttlMs < 3_600_000);`);
-  expect(listed).toBe("user:changed 62 false\nuser:expiring 61 true\nuser:\xff fe false\n");
-});

@@ -1,0 +1,405 @@
+/** Tests `kv export`, `kv import` and the undoing of a delete against real nodes. */
+
+import { readdir, readFile, writeFile } from "node:fs/promises";
+import path from "node:path";
+import { Readable } from "node:stream";
+import { afterAll, beforeAll, beforeEach, describe, expect, it, onTestFinished, vi } from "vitest";
+import { bytes, type Clerk } from "../../clerk/index.js";
+import { Transaction } from "../../clerk/transaction.js";
+import { command as backup } from "../../cli/backup.js";
+import { command } from "../../cli/kv.js";
+import { command as restore } from "../../cli/restore.js";
+import { KiB, MiB } from "../../lib/bytes.js";
+import { addUser, startSecured } from "../support/access.js";
+import { eventually } from "../support/eventually.js";
+import { InProcessCluster } from "../support/inProcessCluster.js";
+import { mprpcScript } from "../support/processCluster.js";
+import { Subprocess } from "../support/subprocess.js";
+import { tempDir } from "../support/tempDir.js";
+import { runInTerminal, type CommandResult, type TestTerminal } from "../support/terminal.js";
+
+const hourMs = 3_600_000;
+const header = '{"format":"mprpc-raft-kv","version":1}\n';
+const fixtures = "test/system/formats/fixtures";
+
+let cluster: InProcessCluster;
+let clerk: Clerk;
+let env: Record<string, string>;
+
+beforeAll(async () => {
+  cluster = await InProcessCluster.start(1);
+  clerk = cluster.clerk();
+  env = { KV_NODES: cluster.nodesFile };
+});
+beforeEach(() => clerk.deleteRange({ prefix: "" }).then(() => {}));
+afterAll(() => cluster.close());
+
+function kv(
+  args: readonly string[],
+  stdin: string | Buffer = "",
+  terminal: Partial<TestTerminal> = {},
+): Promise<CommandResult> {
+  const input = Readable.from([Buffer.from(stdin)]);
+  return runInTerminal(command, args, { env, stdin: input, ...terminal });
+}
+
+/** Runs a script as if the package were installed. */
+function shell(script: string, cwd = tempDir(), variables = {}): Subprocess {
+  const npx = `npx() { shift; "${process.execPath}" "${mprpcScript}" "$@"; }`;
+  const options = { cwd, env: { ...process.env, ...variables } };
+  return new Subprocess(["-ec", `${npx}\n${script}`], options, "sh");
+}
+
+async function toFile(content: string | Buffer): Promise<string> {
+  const file = path.join(tempDir(), "input");
+  await writeFile(file, content);
+  return file;
+}
+
+const line = (key: string, value = "v", more = {}): string =>
+  `${JSON.stringify({ key, value, ...more })}\n`;
+const manyLines = (count: number): string =>
+  Array.from({ length: count }, (_, at) => line(`many/${at}`)).join("");
+const parseLines = (text: string): Record<string, unknown>[] =>
+  text
+    .trimEnd()
+    .split("\n")
+    .map((each) => JSON.parse(each) as Record<string, unknown>);
+
+async function contents(prefix: string | Buffer = ""): Promise<string[][]> {
+  const entries = await clerk.namespace(prefix).withCodec(bytes).list().toArray();
+  return entries.map(({ keyBytes, value }) => [keyBytes.toString("hex"), value.toString("base64")]);
+}
+
+async function startOwn(settings = {}): Promise<[Clerk, Partial<TestTerminal>]> {
+  const own = await InProcessCluster.start(1, settings);
+  onTestFinished(() => own.close());
+  return [own.clerk(), { env: { KV_NODES: own.nodesFile } }];
+}
+
+describe("export", () => {
+  it.each(["the store", "a backup"])("moves a tenant from %s to another prefix", async (source) => {
+    const tenant = clerk.namespace("t/7/");
+    await tenant.put("", "");
+    await tenant.put("text", "\ufeffgrüß\n\x1b[0m\u2028");
+    await tenant.put(Buffer.of(0xed, 0xa0, 0x80), Buffer.of(0xff, 0));
+    await tenant.put("large", Buffer.alloc(4 * MiB, 1));
+    await tenant.put("expiring", "1", { ttlMs: hourMs });
+    await tenant.put("lasting", "1", { ttlMs: 2 ** 52 });
+    const expected = await contents("t/7/");
+    await tenant.put("leased", "1", { lease: await clerk.lease({ ttlMs: hourMs }) });
+    await tenant.reserved("cron/").put("daily", "1");
+    await clerk.put("t/70", "another tenant");
+    const directory = tempDir();
+    const file = path.join(directory, "backup");
+    await runInTerminal(backup, [file], { env });
+
+    const args = ["export", "--namespace", "t/7/"];
+    const { code, out, err } = await (source === "a backup"
+      ? kv([...args, "--backup", file], "", { env: {} })
+      : kv(args));
+    expect(code).toBe(0);
+    expect(err).toMatch(/^Exported 6 keys .*\nSkipped 1 key with a lease.\nSkipped 1 key of jobs/);
+    expect(out).toContain('{"key":"text","value":"\ufeffgrüß\\n\\u001b[0m\\u2028"}\n');
+    expect(await readdir(directory)).toEqual(["backup"]);
+
+    expect(await kv(["import", "--namespace", "hex:ff61"], out)).toMatchObject({ code: 0 });
+    const target = Buffer.of(0xff, 0x61);
+    expect(await contents(target)).toEqual(expected);
+    const { ttlMs } = (await clerk.namespace(target).getEntry("expiring"))!;
+    expect(ttlMs! / hourMs).toBeCloseTo(1, 1);
+  });
+
+  it("reads one revision while its reader is slow", async () => {
+    await kv(["import"], manyLines(20_000));
+    let out = "";
+    const writeOut = async (text: string | Uint8Array): Promise<void> => {
+      out += String(text);
+      await clerk.put("many/9999", "changed");
+    };
+    expect(await kv(["export", "many/"], "", { writeOut })).toMatchObject({ code: 0 });
+    expect(parseLines(out)).toHaveLength(20_002);
+    expect(out).not.toContain("changed");
+  });
+
+  it("fails without an end line if its revision is compacted", async () => {
+    const [own, terminal] = await startOwn();
+    await own.setRetention({ maxBytes: 64 * KiB });
+    for (let at = 0; at < 8; at++) await own.put(`k${at}`, "v".repeat(600 * KiB));
+    let out = "";
+    const writeOut = async (text: string | Uint8Array): Promise<void> => {
+      out += String(text);
+      if (out.includes("k0")) for (const _ of [1, 2]) await own.put("x", "v".repeat(MiB));
+    };
+    const { code, err } = await kv(["export"], "", { ...terminal, writeOut });
+    expect([code, out.includes('"end"')]).toEqual([1, false]);
+    expect(err).toMatch(/revision \d+ has been compacted.*--backup/);
+  });
+
+  it("marks the deadline of a replaced version as unknown", async () => {
+    for (const key of ["deleted", "kept", "replaced"]) await clerk.put(key, "1", { ttlMs: hourMs });
+    const { revision } = await clerk.put("permanent", "1");
+    await clerk.delete("deleted");
+    await clerk.put("replaced", "2", { ttlMs: 9 * hourMs });
+    const { out } = await kv(["export", "--revision", `${revision}`]);
+    const deadlines = parseLines(out).map(({ expiresAt }) => expiresAt);
+    expect(deadlines.slice(1, -1)).toEqual([
+      "unknown",
+      expect.stringMatching(/Z$/),
+      undefined,
+      "unknown",
+    ]);
+    const args = ["import", "--namespace", "copy/"];
+    expect((await kv(args, out)).err).toMatch(
+      /line 2: .* --ttl-if-unknown MS. Nothing was written/,
+    );
+    await kv([...args, "--ttl-if-unknown", `${2 * hourMs}`], out);
+    const copies = await clerk.list({ prefix: "copy/" }).toArray();
+    const hours = copies.map(({ ttlMs }) => ttlMs && Math.round(ttlMs / hourMs));
+    expect(hours).toEqual([2, 1, undefined, 2]);
+  });
+
+  it("reads a backup of 0.1.0, whose keys resume their TTL", async () => {
+    const startMs = Date.now();
+    const { code, out } = await kv(["export", "--backup", `${fixtures}/0.1.0/cluster.backup`]);
+    const deadlines = parseLines(out).flatMap(({ expiresAt }) => expiresAt ?? []) as string[];
+    expect([code, deadlines.length > 0]).toEqual([0, true]);
+    for (const deadline of deadlines) expect(Date.parse(deadline)).toBeGreaterThan(startMs);
+  });
+
+  it("rejects a corrupt backup, and that of a custom state machine", async () => {
+    const content = await readFile(`${fixtures}/0.2.0/cluster.backup`);
+    for (const at of [content.length >> 1, content.length - 1]) {
+      const corrupt = Buffer.from(content);
+      corrupt[at]! ^= 1;
+      const { code, out } = await kv(["export", "--backup", await toFile(corrupt)]);
+      expect([code, out.includes('{"end"')]).toEqual([65, false]);
+    }
+    const { err } = await kv(["export", "--backup", `${fixtures}/0.2.0/replica.backup`]);
+    expect(err).toContain("custom state machine");
+  });
+
+  it("exits with code 3 when its reader closes the pipe", async () => {
+    await kv(["import"], manyLines(20_000));
+    const script = '{ npx mprpc-raft kv export || echo "code $?" >&2; } | head -1';
+    expect((await shell(script, tempDir(), env).result()).err).toBe("code 3\n");
+  });
+});
+
+describe("import", () => {
+  it("accepts a byte order mark, CRLF and blank lines, and skips expired keys", async () => {
+    const expired = line("b", "2", { expiresAt: "2020-01-01T00:00:00+01:00" });
+    const text = `\ufeff${line("a")}\n  \n${expired}${line("c").trim()}`.replaceAll("\n", "\r\n");
+    const chunks = [...Buffer.from(text)].map((byte) => Buffer.of(byte));
+    const { out } = await kv(["import"], "", { stdin: Readable.from(chunks) });
+    expect(out).toBe(
+      "2 created, 0 overwritten, 0 unchanged, 0 skipped, 0 conflicting, 1 expired\n",
+    );
+    expect(await clerk.getMany(["a", "b", "c"])).toEqual(["v", undefined, "v"]);
+  });
+
+  it.each([
+    ["invalid or truncated JSON", '{"key":"k","value":"hunter2'],
+    ["expected an object", "hunter2"],
+    ["invalid UTF-8", Buffer.from('{"key":"k","value":"\xff"}', "latin1")],
+    ['unknown field "ttl"', line("k", "v", { ttl: 1 })],
+    ['expected either "value"', '{"key":"k"}'],
+    ['expected either "key"', line("k", "v", { keyBase64: "" })],
+    ['"value" must be a string', '{"key":"k","value":{}}'],
+    ['"value" has an unpaired surrogate', line("k", "\ud800")],
+    ['"valueBase64" must be standard base64', '{"key":"k","valueBase64":"hunter2!"}'],
+    ['"expiresAt" must be', line("k", "v", { expiresAt: 1_900_000_000 })],
+    ['"expiresAt" must be', line("k", "v", { expiresAt: "2030-02-30T00:00:00Z" })],
+    ['duplicate key "many/7", first on line 8', line("many/7")],
+    ['the value of "k" is too large', line("k", "v".repeat(5 * MiB))],
+    ["the key is too long", line("k".repeat(64 * KiB + 1))],
+    ['".mprpc/locks/a/1" is under .mprpc/', line(".mprpc/locks/a/1")],
+    ["an end line without a header", '{"end":true}'],
+    ["expected the format", '{"format":"mprpc-raft-kv","version":2}'],
+  ])("writes nothing from a file with a bad line: %s", async (problem, bad) => {
+    const file = await toFile(Buffer.concat([Buffer.from(manyLines(4_100)), Buffer.from(bad)]));
+    const { code, err } = await kv(["import", file]);
+    expect([code, await clerk.count()]).toEqual([1, 0]);
+    expect(err).toContain(`line 4101: ${problem}`);
+    expect(err).not.toContain("hunter2");
+  });
+
+  it.each([
+    ["the input is empty", "\n"],
+    ["has no end line", header + line("a")],
+    ["has no end line", `${header}${line("a")}${header}{"end":true}`],
+  ])("rejects incomplete input: %s", async (problem, text) => {
+    const { code, err } = await kv(["import"], text);
+    expect([code, await clerk.count()]).toEqual([1, 0]);
+    expect(err).toContain(problem);
+  });
+
+  it.each([
+    [[], 1, { conflicting: 1, unchanged: 1 }, [undefined, "old"]],
+    [["--skip-existing"], 0, { skipped: 1, unchanged: 1 }, ["v", "old"]],
+    [["--overwrite"], 0, { overwritten: 2 }, ["v", "v"]],
+  ])("treats existing keys as %j says", async (flags, code, counts, values) => {
+    await clerk.put("same", "v");
+    const { revision } = await clerk.put("other", "old");
+    const input = line("new") + line("same") + line("other");
+    const dryRun = await kv(["import", "--dry-run", "--json", ...flags], input);
+    expect([dryRun.code, JSON.parse(dryRun.out)]).toMatchObject([code, { created: 1, ...counts }]);
+    expect((await clerk.deleteRange({ prefix: "none" })).revision).toBe(revision);
+    expect(await kv(["import", ...flags], input)).toMatchObject({ code });
+    expect(await clerk.getMany(["new", "other"])).toEqual(values);
+  });
+
+  it.each([
+    [[], 1],
+    [["--skip-existing"], 0],
+  ])("never overwrites a racing writer, with %j", async (flags, code) => {
+    const commit = vi.spyOn(Transaction.prototype, "commit");
+    onTestFinished(() => commit.mockRestore());
+    commit.mockImplementationOnce(async function (this: Transaction, options) {
+      await clerk.put("raced", "theirs");
+      return this.commit(options);
+    });
+    const file = await toFile(line("a") + line("raced"));
+    expect(await kv(["import", file, ...flags])).toMatchObject({ code });
+    expect(await clerk.getMany(["a", "raced"])).toEqual([code === 0 ? "v" : undefined, "theirs"]);
+  });
+
+  it("is atomic up to one transaction, and says so if it is not", async () => {
+    expect(await kv(["import"], manyLines(4_096))).toMatchObject({ code: 0, err: "" });
+    expect(new Set((await clerk.list().toArray()).map((entry) => entry.revision)).size).toBe(1);
+    expect((await kv(["import"], manyLines(4_097))).err).toContain("not atomic");
+  });
+
+  it("fills its transactions with large keys and values", async () => {
+    const lines = Array.from({ length: 9_000 }, (_, at) =>
+      line(`${at}`.padEnd(300), "v".repeat(600)),
+    );
+    expect((await kv(["import"], lines.join(""))).out).toContain("9000 created");
+  });
+
+  it("finds a late conflict in a file before it writes", async () => {
+    await clerk.put("many/4999", "other");
+    const { err } = await kv(["import", await toFile(manyLines(5_000))]);
+    expect(err).toContain('line 5000: "many/4999" exists with another value');
+    expect(await clerk.count()).toBe(1);
+  });
+
+  it("says how much of a pipe was written, and can be repeated", async () => {
+    const { code, err } = await kv(["import"], `${manyLines(5_000)}{`);
+    expect([code, await clerk.count()]).toEqual([3, 4_096]);
+    expect(err).toMatch(/line 5001: .* Wrote 4096 keys\./);
+    const { out } = await kv(["import"], manyLines(5_000));
+    expect(out).toContain("904 created, 0 overwritten, 4096 unchanged");
+  });
+
+  it("stops at Ctrl-C while it waits for a pipe", async () => {
+    const running = new Subprocess([mprpcScript, "kv", "import", "-f", cluster.nodesFile]);
+    running.child.stdin!.write(manyLines(4_097));
+    await eventually("the first transaction", async () => (await clerk.count()) > 0);
+    running.child.kill("SIGINT");
+    expect(await running.exitCode).toBe(130);
+    expect(running.err).toMatch(/interrupted\. Wrote .*4096/);
+  });
+
+  it("says how much it wrote before the store was full", async () => {
+    const [own, terminal] = await startOwn({ maxDataBytes: 8 * MiB });
+    const lines = Array.from({ length: 30 }, (_, at) => line(`${at}`, "v".repeat(MiB)));
+    const { code, err } = await kv(["import"], lines.join(""), terminal);
+    expect(code).toBe(3);
+    expect(err).toMatch(new RegExp(`storage quota exceeded.* Wrote ${await own.count()} keys\\.`));
+  });
+});
+
+describe("undoing a delete", () => {
+  it.each([
+    [["user:"], "user:"],
+    [["--", "-it's $(a) `b` *\n\x1b\\ü"], "-it's $(a) `b` *\n\x1b\\ü"],
+    [["", "--namespace", "a b/"], "a b/"],
+    [["00", "--hex", "--namespace", "6162"], "ab\0"],
+  ])("works when the advice for %j is pasted", async (args, prefix) => {
+    for (const key of [`${prefix}1`, `${prefix}2`, "other"]) await clerk.put(key, key);
+    const before = await contents();
+    const { out, err } = await kv(["del", "--prefix", ...args]);
+    expect([out, err.includes("warning")]).toEqual(["2\n", false]);
+    expect(err).toMatch(/^[\n -{]*$/);
+    const pasted = await shell(err.slice(err.indexOf("\n"))).result();
+    expect(pasted.out).toContain("2 created, 0 overwritten, 0 unchanged");
+    expect(await contents()).toEqual(before);
+  });
+
+  it("works for a user with a role for one prefix, who can't import elsewhere", async () => {
+    const secured = await startSecured(1);
+    onTestFinished(() => secured.close());
+    await addUser(secured, "ada", [{ prefix: Buffer.from("t/7/"), read: true, write: true }]);
+    const ada = secured.clerkAs("ada");
+    await ada.put("t/7/a", "1");
+    const terminal = { env: { KV_NODES: secured.nodesFile, KV_CERTS: secured.certs("ada") } };
+    const { err } = await kv(["del", "t/7/", "--prefix"], "", terminal);
+    expect((await kv(["deletes", "t/7/"], "", terminal)).out).toContain("t/7/a");
+    expect(await shell(err.slice(err.indexOf("\n"))).exitCode).toBe(0);
+    expect(await ada.get("t/7/a")).toBe("1");
+    for (const name of ["import", "export"])
+      expect((await kv([name], line("t/8/a"), terminal)).err).toContain("permission denied");
+  });
+
+  it("warns if the delete exceeds the history", async () => {
+    const [own, terminal] = await startOwn();
+    await own.setRetention({ maxBytes: 64 * KiB });
+    const { revision } = await own.put("large", "v".repeat(MiB));
+    const { code, err } = await kv(["del", "large", "--prefix"], "", terminal);
+    expect(code).toBe(0);
+    expect(err).toMatch(/^mprpc-raft: warning: .* exceeds the history's size limit.* next write/);
+    const after = await own.put("a", "1");
+    const listed = await kv(["list", "--revision", `${revision}`], "", terminal);
+    expect(listed.err).toContain(`revision ${revision} has been compacted`);
+    await own.delete("a");
+    const found = await kv(["deletes", "--json"], "", terminal);
+    expect(parseLines(found.out)).toEqual([
+      { revision: after.revision + 1, count: 1, firstKey: "a" },
+    ]);
+  });
+
+  it("finds a program's delete, and reads the revision before it", async () => {
+    for (const key of ["found/a", "found/b", "found/c"]) await clerk.put(key, "1");
+    const { revision } = await clerk.deleteRange({ prefix: "found/" });
+    await clerk.put("elsewhere", "1");
+    const { out } = await kv(["deletes", "found/"]);
+    expect(out).toMatch(new RegExp(`^revision +deleted +first key\n${revision} +3 +found/a\n$`));
+    const past = ["--revision", `${revision - 1}`];
+    expect((await kv(["get", "found/a", ...past])).out).toBe("1");
+    expect((await kv(["count", "found/", ...past])).out).toBe("3\n");
+    const listed = await kv(["list", "found/", "--limit", "2", "--json", ...past]);
+    expect(parseLines(listed.out).map(({ key }) => key)).toEqual(["found/a", "found/b"]);
+  });
+
+  it("follows the guide, from the history and from a backup", async () => {
+    const guide = await readFile("docs/guides/backup.md", "utf8");
+    const section = /### Restoring one prefix.*?\n### /s.exec(guide)![0];
+    const blocks = [...section.matchAll(/```(?:sh)?\n(.*?)```/gs)].map(([, code]) => code!);
+    const [find = "", fromHistory = "", fromBackup = ""] = blocks;
+    const directory = tempDir();
+    const run = async (script: string) => (await shell(script, directory, env).result()).out;
+    await clerk.put("tenant/7/early", "1");
+    await run("npx mprpc-raft backup store.backup");
+    await clerk.put("tenant/7/late", "1");
+    await clerk.deleteRange({ prefix: "tenant/7/" });
+    const revision = Number(/^\d+/m.exec(await run(/(?<=\$ ).*/.exec(find)![0]))![0]);
+    await run(fromHistory.replace(/--revision \d+/, `--revision ${revision - 1}`));
+    expect((await clerk.deleteRange({ prefix: "tenant/7/" })).count).toBe(2);
+    await run(fromBackup);
+    expect(await clerk.getMany(["tenant/7/early", "tenant/7/late"])).toEqual(["1", undefined]);
+  });
+
+  it.each([
+    ["none", false],
+    ["a:1", true],
+  ])("restore --peers %s mentions the old cluster: %s", async (peers, mentions) => {
+    const args = [`${fixtures}/0.2.0/cluster.backup`, "--peers", peers, "--data-dir", tempDir()];
+    const { code, out } = await runInTerminal(restore, args);
+    expect([code, /If .* replaces the old one, stop/.test(out), /stop all/i.test(out)]).toEqual([
+      0,
+      mentions,
+      mentions,
+    ]);
+  });
+});
