@@ -58,7 +58,8 @@ export async function findAllNodeDirectories(
   for (const directory of directories) {
     const names = await listDirectory(fs, directory);
     const nodes = names.filter((name) => isNodeName(name.replace(/\.broken.*/, ""))).sort();
-    found.push(...(nodes.length === 0 ? [directory] : nodes.map((name) => join(directory, name))));
+    if (nodes.length === 0) found.push(directory);
+    for (const name of nodes) found.push(join(directory, name));
   }
   return found;
 }

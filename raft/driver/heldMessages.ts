@@ -1,5 +1,6 @@
 /** Outgoing requests and replies. */
 
+import { pushAll } from "../../lib/arrays.js";
 import type { OutgoingReply, OutgoingRequest } from "../core/types.js";
 
 export interface Messages {
@@ -30,8 +31,8 @@ export class HeldMessages {
   /** Holds the messages until the most recent in-flight save completes. */
   holdForLastSave({ requests, replies }: Messages): void {
     const last = this.#held.at(-1)!;
-    last.requests.push(...requests);
-    last.replies.push(...replies);
+    pushAll(last.requests, requests);
+    pushAll(last.replies, replies);
   }
 
   /** Called when the oldest save is durable. Returns the messages that were held for it. */

@@ -4,6 +4,7 @@
  */
 
 import protobuf from "protobufjs";
+import { pushAll } from "../../lib/arrays.js";
 import {
   fieldTypes,
   joinNames,
@@ -243,7 +244,7 @@ class Parser {
           for (const { options } of owners) options.push(option);
         });
         tokens.expect(";");
-        message.extensionRange.push(...ranges);
+        pushAll(message.extensionRange, ranges);
       } else if (tokens.accept("oneof")) {
         const oneof = { name: tokens.readName() };
         const oneofIndex = message.oneofDecl.push(oneof) - 1;
@@ -341,12 +342,12 @@ class Parser {
     entry.field = types.map((type, index) => createField(index ? "value" : "key", index + 1, type));
     const features = map.options.filter(({ path }) => path[0] === "features");
     for (const field of entry.field)
-      this.#declare("Field", field, fullName, start).options.push(...features);
+      pushAll(this.#declare("Field", field, fullName, start).options, features);
   }
 
   #parseReserved(owner: Reserving, isEnum: boolean): void {
     const tokens = this.#tokens;
-    if (/^[\d-]/.test(tokens.peek().text)) owner.reservedRange.push(...this.#parseRanges(isEnum));
+    if (/^[\d-]/.test(tokens.peek().text)) pushAll(owner.reservedRange, this.#parseRanges(isEnum));
     else {
       do
         owner.reservedName.push(

@@ -4,6 +4,7 @@ import { existsSync, readFileSync, realpathSync } from "node:fs";
 import { dirname, join, sep } from "node:path";
 import protobuf from "protobufjs";
 import descriptor from "protobufjs/ext/descriptor.js";
+import { pushAll } from "../../lib/arrays.js";
 import { getErrorMessage } from "../../lib/errors.js";
 import { fieldTypes, type EnumDescriptor, type FieldDescriptor } from "../protobuf/descriptors.js";
 import { createRoot, decodeFiles, getFeature } from "../protobuf/parseSchema.js";
@@ -118,14 +119,15 @@ class Loader {
       const list = modifier === "option" ? optionDependency : dependency;
       if (!list.includes(imported.descriptor.name)) list.push(imported.descriptor.name);
       const index = list.indexOf(imported.descriptor.name);
-      visible.push(...this.#exported.get(imported)!);
+      pushAll(visible, this.#exported.get(imported)!);
       if (modifier === "weak") weakDependency.push(index);
       if (modifier !== "public") continue;
       publicDependency.push(index);
-      exported.push(...this.#exported.get(imported)!);
+      pushAll(exported, this.#exported.get(imported)!);
     }
     this.symbols.link(file, visible);
-    this.#exported.set(file, exported);
+    // A file that is exported along several paths would otherwise multiply with each level of imports.
+    this.#exported.set(file, [...new Set(exported)]);
     this.files.push(file);
     return file;
   }

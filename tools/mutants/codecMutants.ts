@@ -64,4 +64,12 @@ export const codecMutants: readonly Mutant[] = [
     from: "if (twin === null || field.required) return [];",
     to: "return [];",
   },
+  {
+    name: "gen spreads a package's lines into arguments",
+    breaks: "a large schema overflows the stack",
+    layer: "codecs",
+    file: "rpc/gen/messages.ts",
+    from: 'pushAll(dts, declare(object, int64, "export declare "));',
+    to: 'dts.push(...declare(object, int64, "export declare "));',
+  },
 ];

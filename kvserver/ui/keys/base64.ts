@@ -8,6 +8,6 @@ export function encodeKey(typed: string): string {
     at % 2 === 0 ? [...new TextEncoder().encode(part)] : [Number.parseInt(part, 16)],
   );
   // `btoa` takes a binary string with one character per byte.
-  const latin1 = String.fromCharCode(...bytes);
+  const latin1 = bytes.map((byte) => String.fromCharCode(byte)).join("");
   return btoa(latin1).replaceAll("+", "-").replaceAll("/", "_").replaceAll("=", "");
 }

@@ -1,5 +1,6 @@
 /** Rebuilds the log from WAL records, checking that each record is consistent with its predecessors. */
 
+import { pushAll } from "../../../lib/arrays.js";
 import { getU32, getU64, noBytes } from "../../../lib/bytes.js";
 import { Fifo } from "../../../lib/fifo.js";
 import { corruptionError, StorageError } from "../../../lib/files/storageError.js";
@@ -167,7 +168,7 @@ export class LogReplay {
     if (this.#terms.at(-1)?.term !== term) this.#terms.push({ index: first, term });
     const payload = bytes.subarray(payloadStart, payloadEnd);
     if (record.type === RecordType.typedEntries)
-      this.#typed.push(...decodeEntries(payload.slice()));
+      pushAll(this.#typed, decodeEntries(payload.slice()));
     this.#tail.push(payload);
     this.#tailBytes += payload.length;
     while (this.#tailBytes > this.#maxTailBytes) this.#tailBytes -= this.#tail.shift()!.length;
