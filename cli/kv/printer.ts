@@ -3,6 +3,7 @@
 import type { KeyValue, WatchEvent } from "../../clerk/index.js";
 import { printableJson } from "../../lib/escape.js";
 import { quotePosix, type Terminal } from "../commandLine.js";
+import { getColumnWidth } from "../table.js";
 import { displayBytes, encodeBytes, type Notation } from "./notation.js";
 
 /** The value is undefined in keys-only listings. */
@@ -68,7 +69,10 @@ export class Printer {
     if (type === "put") rows.push(this.#toRow(event, type));
     else if (type === "delete")
       rows.push([String(revision), type, displayBytes(event.keyBytes, this.#notation)]);
-    else rows.push([String(revision), type], ...event.entries.map((it) => this.#toRow(it, "put")));
+    else {
+      rows.push([String(revision), type]);
+      for (const entry of event.entries) rows.push(this.#toRow(entry, "put"));
+    }
     await this.#table(rows);
   }
 
@@ -112,9 +116,8 @@ export class Printer {
   }
 
   async #table(rows: readonly (readonly string[])[]): Promise<void> {
-    for (const row of rows)
-      for (const [column, { length }] of row.slice(0, 3).entries())
-        this.#widths[column] = Math.max(this.#widths[column] ?? 0, length);
+    for (const column of [0, 1, 2])
+      this.#widths[column] = getColumnWidth(rows, column, this.#widths[column] ?? 0);
     const lines = rows.map((row) => {
       const cells = row.map((cell, column) => cell.padEnd(this.#widths[column] ?? 0));
       return `${cells.join("  ").trimEnd()}\n`;

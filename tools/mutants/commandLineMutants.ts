@@ -43,4 +43,12 @@ export const commandLineMutants: readonly Mutant[] = [
     from: "list({ prefix }, { revision })",
     to: "list({ prefix })",
   },
+  {
+    name: "a long cell widens its column",
+    breaks: "one long key multiplies the size of a listing",
+    layer,
+    file: "cli/table.ts",
+    from: "if (length <= maxColumnWidth) ",
+    to: "",
+  },
 ];
