@@ -106,4 +106,12 @@ export const adapterMutants: readonly Mutant[] = [
     from: "outlastsOutages: true",
     to: "outlastsOutages: false",
   },
+  {
+    name: "Keyv's batch methods start all calls at once",
+    breaks: "a large batch exhausts the application's memory",
+    layer: "adapters",
+    file: "clerk/adapters/keyv.ts",
+    from: "const maxChunkCalls = 1_000;",
+    to: "const maxChunkCalls = Infinity;",
+  },
 ];

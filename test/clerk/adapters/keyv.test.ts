@@ -74,3 +74,27 @@ test("deleteMany returns one result to Keyv 5, and one per key to Keyv 6", async
   await store.set("x", "1");
   expect(await store.deleteMany(["x", "missing"])).toEqual([true, false]);
 });
+
+/** Wraps a single-key method, and records the largest number of its calls that were pending at once. */
+function trackPending(store: KeyvClerk, name: "set" | "has" | "delete"): { peak: number } {
+  const method = store[name].bind(store);
+  const calls = { pending: 0, peak: 0 };
+  store[name] = (key: string, value: string = "") => {
+    calls.peak = Math.max(calls.peak, ++calls.pending);
+    return method(key, value).finally(() => calls.pending--);
+  };
+  return calls;
+}
+
+test("the batch methods work in chunks, and return their results in order", async () => {
+  const store = await createStore();
+  attachKeyv6(store);
+  const calls = (["set", "has", "delete"] as const).map((name) => trackPending(store, name));
+  const keys = Array.from({ length: 1_600 }, (_, index) => String(index));
+  const exists = keys.map((_, index) => index % 3 > 0);
+  const entries = keys.filter((_, index) => exists[index]).map((key) => ({ key, value: key }));
+  expect(await store.setMany(entries)).toEqual(entries.map(() => true));
+  expect(await store.hasMany(keys)).toEqual(exists);
+  expect(await store.deleteMany(keys)).toEqual(exists);
+  expect(calls.map(({ peak }) => peak)).toEqual([1_000, 1_000, 1_000]);
+});
