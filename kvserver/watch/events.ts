@@ -32,6 +32,8 @@ export interface WatchOptions {
   readonly allowsFragments: boolean;
   /** Send a reply without events every few seconds. */
   readonly reportsProgress: boolean;
+  /** Also send one when the watch has caught up with the history, unless its last event has the same revision. */
+  readonly reportsCatchUp: boolean;
   /** Fail with UNAVAILABLE if the node has no leader for a few seconds. */
   readonly requiresLeader: boolean;
   /** Wait indefinitely for the node to load its state and to reach the start revision. */
@@ -45,6 +47,7 @@ export const nativeWatchOptions: WatchOptions = {
   omitsCompacted: false,
   allowsFragments: true,
   reportsProgress: true,
+  reportsCatchUp: true,
   requiresLeader: true,
   waitsForStart: false,
 };

@@ -52,6 +52,21 @@ describe("a watch", () => {
       ]);
     }));
 
+  it("loses and repeats nothing when it is asked for its progress, and reports no interruption", () =>
+    withWatches(async ({ clerk }) => {
+      let interruptions = 0;
+      const events = clerk.watchRange(undefined, { onInterrupt: () => interruptions++ });
+      const taken = take(events, 5);
+      const expected: string[] = [];
+      for (const key of "abcde") {
+        events.requestProgress();
+        expected.push(`put ${key}=1@${(await clerk.put(key, "1")).revision}`);
+        events.requestProgress();
+      }
+      expect(await taken).toEqual(expected);
+      expect(interruptions).toBe(0);
+    }));
+
   it("never shows part of a revision, or resumes within one", () =>
     withWatches(async ({ clerk, streams }) => {
       const events = clerk.watchRange();

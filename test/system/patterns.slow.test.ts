@@ -10,8 +10,12 @@ const blocks = readFileSync("docs/guides/patterns.md", "utf8").match(
   /(?<=^```ts\n).*?(?=^```$)/gms,
 )!;
 
-/** Runs `scenario` after the blocks that declare `toKey` and `name`, on a new node. */
-async function run(name: string, scenario: string): Promise<{ code: number | null; err: string }> {
+/** Runs `scenario` after the blocks that declare `toKey` and `name`, on a new node. `setup` runs before them. */
+async function run(
+  name: string,
+  scenario: string,
+  setup = "",
+): Promise<{ code: number | null; err: string }> {
   const declarations = blocks.filter((block) => RegExp(`function (toKey|${name})\\(`).test(block));
   const { code: guide } = transformSync(declarations.join(""), {
     loader: "ts",
@@ -26,6 +30,7 @@ async function run(name: string, scenario: string): Promise<{ code: number | nul
     async function until(isDone) {
       while (!(await isDone())) await new Promise((resolve) => setTimeout(resolve, 10));
     }
+    ${setup}
     ${guide}
     ${scenario}
     await node.close();`).result();
@@ -125,14 +130,12 @@ test("server-sent events reach a reading client, and the others are dropped", as
       await store.put("large" + (at % 6), value);
       await until(() => reader.get("large" + (at % 6)) === value);
     }
-    // Waiting for a future revision restarts the watch, which misses these writes.
-    const prototype = Object.getPrototypeOf(store);
-    const { watchRange } = prototype;
+    // The map restarts its watch, which misses these writes.
     prototype.watchRange = async function* (...args) {
       await store.transaction().delete("large0").put("missed", 1).commit();
       yield* watchRange.apply(this, args);
     };
-    await flags.waitFor((await clerk.put("other", "")).revision + 1);
+    await watch.return();
     await until(() => reader.has("missed"));
     const late = await follow();
     await store.put("last", true);
@@ -141,7 +144,14 @@ test("server-sent events reach a reading client, and the others are dropped", as
     assert.deepEqual([reader, late], [stored, stored]);
     ${blocks.find((block) => block.includes("flags.stop()"))}
     await once(server.close(), "close");`;
-  expect(await run("streamFlags", scenario)).toEqual(passed);
+  const setup = `
+    const prototype = Object.getPrototypeOf(clerk.json("flag/"));
+    const { watchRange } = prototype;
+    let watch;
+    prototype.watchRange = function (...args) {
+      return (watch = watchRange.apply(this, args));
+    };`;
+  expect(await run("streamFlags", scenario, setup)).toEqual(passed);
 });
 
 test("deleting a tenant waits for its tasks, and leaves no key of it and all of the others", async () => {

@@ -45,4 +45,12 @@ export const watchMutants: readonly Mutant[] = [
     from: "history.length > 0 && !equalBytes(history, clusterVersion.id)",
     to: "false",
   },
+  {
+    name: "a watch that has caught up stays silent",
+    breaks: "a live map waits for a heartbeat to reach a revision that changed other keys",
+    layer,
+    file: "kvserver/watch/watcher.ts",
+    from: "this.options.reportsCatchUp &&",
+    to: "false &&",
+  },
 ];

@@ -34,7 +34,12 @@ import { writeKeyValue } from "./responses.js";
 /** TTL of the lease that is granted when the client supplies none. */
 const defaultTtlMs = 60_000;
 
-const watchOptions = { ...nativeWatchOptions, allowsFragments: false, reportsProgress: false };
+const watchOptions = {
+  ...nativeWatchOptions,
+  allowsFragments: false,
+  reportsProgress: false,
+  reportsCatchUp: false,
+};
 const deletionOptions = { ...watchOptions, omitsPuts: true };
 
 /** Implements etcd's `Lock` service, compatible with `etcdctl lock`. */

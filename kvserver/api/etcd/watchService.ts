@@ -150,6 +150,7 @@ export class WatchStream implements StreamSource {
         omitsCompacted: true,
         allowsFragments: request.fragment,
         reportsProgress: request.progress_notify,
+        reportsCatchUp: false,
         // `wrapService` cancels the whole stream instead.
         requiresLeader: false,
         waitsForStart: true,

@@ -26,6 +26,26 @@ test("a map shows each transaction as a whole, and waits for any revision", asyn
   await expect(map.waitFor(1e9)).rejects.toMatchObject({ code: "CLOSED" });
 });
 
+test("waiting for a revision that changed other keys decodes nothing, and misses no change", async () => {
+  const clerk = (await startCluster()).clerk();
+  const decode = vi.fn<(bytes: Uint8Array) => string>((bytes) => Buffer.from(bytes).toString());
+  const flags = clerk.namespace("flag/").withCodec({ encode: (text: string) => text, decode });
+  await flags.transaction().put("a", "1").put("b", "1").commit();
+  const map = await liveMap(flags);
+  decode.mockClear();
+  // Heartbeats are 5 s apart, so they can't end both waits.
+  for (let round = 0; round < 2; round++) {
+    const { revision } = await clerk.put("elsewhere", "");
+    await map.waitFor(revision, { timeoutMs: 4_000 });
+    expect([map.revision, map.isCurrent]).toEqual([revision, true]);
+  }
+  expect(decode).not.toHaveBeenCalled();
+  await flags.put("a", "2");
+  await map.waitFor((await clerk.put("elsewhere", "")).revision);
+  expect(Object.fromEntries(map)).toEqual({ a: "2", b: "1" });
+  expect(decode).toHaveBeenCalledOnce();
+});
+
 test("a revision wakes only the callers that wait for it", async () => {
   const clerk = (await startCluster()).clerk();
   const { revision } = await clerk.put("key", "");
@@ -113,17 +133,21 @@ test("the lease and the first write of a registration share one deadline", async
 });
 
 test("a binary key fails the first load, and is later reported once and skipped", async () => {
-  const clerk = (await startCluster()).clerk();
+  const cluster = await startCluster();
+  const [fragile, clerk] = [await connectFragile(cluster), cluster.clerk()];
   const { errors, onError } = collectErrors();
   const ids = clerk.namespace("id/");
   // Both binary keys decode to this valid one.
   await ids.put("\ufffd", "text");
-  const map = await liveMap(ids, { onError });
+  const map = await liveMap(fragile.clerk.namespace("id/"), { onError });
   const [first, second] = [Buffer.of(0xfe), Buffer.of(0xff)];
   await ids.transaction().put(first, "1").put(second, "2").commit();
   await map.waitFor((await ids.transaction().delete(first).commit()).revision);
   expect([...map]).toEqual([["\ufffd", "text"]]);
-  // Only a reload reaches this revision.
+  // The map reloads after an outage.
+  fragile.cut();
+  await eventually("the outage", async () => !map.isCurrent);
+  fragile.heal();
   await map.waitFor((await clerk.put("elsewhere", "")).revision);
   expect([...map]).toEqual([["\ufffd", "text"]]);
   expect(errors.filter((it) => it.includes('"\\xff" is not valid UTF-8'))).toHaveLength(1);
