@@ -1,3 +1,5 @@
+import { allocatePages } from "../../lib/systemMemory.js";
+
 /**
  * A ring buffer with one fixed-size record per change to the store, in pages of 4096 records:
  *
@@ -170,8 +172,8 @@ function doubleIndexOf(event: number): number {
 }
 
 function newPage(): Page {
-  return {
-    doubles: new Float64Array(eventsPerPage * doublesPerEvent),
-    ints: new Int32Array(eventsPerPage * intsPerEvent),
-  };
+  const buffer = allocatePages(eventsPerPage * eventBytes);
+  const doubles = new Float64Array(buffer, 0, eventsPerPage * doublesPerEvent);
+  const ints = new Int32Array(buffer, doubles.byteLength, eventsPerPage * intsPerEvent);
+  return { doubles, ints };
 }

@@ -11,7 +11,7 @@ interface Segment {
  * Maps hashes to IDs. This is an open-addressing hash table with linear probing, stored in typed arrays so that the
  * garbage collector does not have to trace it.
  *
- * The high bits of the hash select a segment, and each segment grows independently: rehashing a million IDs at once
+ * The high bits of the hash select a segment, and each segment is resized separately: rehashing a million IDs at once
  * would stall the event loop, but rehashing four thousand does not.
  */
 export class HashIndex {
@@ -55,7 +55,7 @@ export class HashIndex {
   add(hash: number, id: number): void {
     const segment = this.#segments[hash >>> 24]!;
     // Keep the load factor at or below 0.75 so that probe sequences stay short.
-    if ((segment.count + 1) * 4 > (segment.pairs.length >> 1) * 3) grow(segment);
+    if ((segment.count + 1) * 4 > (segment.pairs.length >> 1) * 3) resize(segment, 2);
     insert(segment, hash, id);
     segment.count++;
   }
@@ -69,6 +69,7 @@ export class HashIndex {
     while (pairs[2 * slot + 1] !== id) slot = (slot + 1) & mask;
     closeGap(segment, slot);
     segment.count--;
+    if (mask >= minSlots && segment.count * 8 <= mask) resize(segment, 1 / 2);
   }
 }
 
@@ -86,9 +87,9 @@ function insert(segment: Segment, hash: number, id: number): void {
   pairs[2 * slot + 1] = id;
 }
 
-function grow(segment: Segment): void {
+function resize(segment: Segment, factor: number): void {
   const { pairs } = segment;
-  segment.pairs = new Int32Array(pairs.length * 2);
+  segment.pairs = new Int32Array(pairs.length * factor);
   for (let at = 0; at < pairs.length; at += 2) {
     if (pairs[at + 1] !== 0) insert(segment, pairs[at]!, pairs[at + 1]!);
   }

@@ -1,4 +1,4 @@
-import { allocateBytes } from "../../lib/freshBytes.js";
+import { allocatePages } from "../../lib/systemMemory.js";
 
 interface SharedValue {
   bytes: Uint8Array;
@@ -28,7 +28,7 @@ export class SharedValues {
   /** Stores the concatenation of `start` and `tail` and returns its ID. `tail` may be empty. */
   add(start: Uint8Array, tail: Uint8Array): number {
     const id = this.#free.pop() ?? this.#values.length;
-    const bytes = allocateBytes(start.length + tail.length);
+    const bytes = allocateValue(start.length + tail.length);
     bytes.set(start);
     bytes.set(tail, start.length);
     this.#values[id] = { bytes, versions: 1 };
@@ -45,7 +45,7 @@ export class SharedValues {
     const need = length + tail.length;
     if (need > value.bytes.length) {
       // Grow geometrically so that appends take amortized constant time.
-      const grown = allocateBytes(need + (need >> 2));
+      const grown = allocateValue(need + (need >> 2));
       grown.set(value.bytes.subarray(0, length));
       this.#total += grown.length - value.bytes.length;
       value.bytes = grown;
@@ -67,4 +67,8 @@ export class SharedValues {
     this.#values[id] = null;
     this.#free.push(id);
   }
+}
+
+function allocateValue(length: number): Uint8Array {
+  return new Uint8Array(allocatePages(length), 0, length);
 }

@@ -1,4 +1,5 @@
 import { copyIntoLarger } from "../../lib/bytes.js";
+import { RowPages } from "./rowPages.js";
 import type { SkipListNodes } from "./skipListNodes.js";
 import type { Versions } from "./versions.js";
 
@@ -36,11 +37,10 @@ const maxLevels = 16;
 export class SkipListLevels {
   readonly #nodes: SkipListNodes;
   readonly #versions: Versions;
-  readonly #pages: Int32Array[] = [];
+  readonly #rows = new RowPages(pageShift, spanInts);
+  readonly #pages = this.#rows.pages;
   /** The number of entries in each span. */
   #counts = new Uint8Array(spansPerPage);
-  readonly #freeSpans: number[] = [];
-  #spansUsed = 0;
   /** The position: a span and an index into it, per level. The top level has only one span. */
   readonly #spans = new Int32Array(maxLevels);
   readonly #indexes = new Int32Array(maxLevels);
@@ -51,12 +51,12 @@ export class SkipListLevels {
   constructor(nodes: SkipListNodes, versions: Versions) {
     this.#nodes = nodes;
     this.#versions = versions;
-    this.#counts[this.#createSpan()] = 1;
+    this.#createHeadSpan(0);
   }
 
   /** Total allocated memory, in bytes. */
   get memoryBytes(): number {
-    return this.#pages.length * spansPerPage * spanInts * 4;
+    return this.#rows.memoryBytes;
   }
 
   /** The node at the position. */
@@ -198,7 +198,7 @@ export class SkipListLevels {
   }
 
   #removeSpan(level: number, span: number): void {
-    this.#freeSpans.push(span);
+    this.#rows.release(span);
     this.#removeEntry(level + 1);
   }
 
@@ -211,20 +211,23 @@ export class SkipListLevels {
     this.#counts[to]! += count;
   }
 
-  /** Adds a level with only the head, whose prefix is never read. */
   #addLevel(): void {
-    const span = this.#createSpan();
-    this.#counts[span] = 1;
-    this.#getPage(span)[getOffset(span, 0) + prefixInts] = this.#spans[this.#top++]!;
+    const span = this.#createHeadSpan(this.#spans[this.#top++]!);
     this.#spans[this.#top] = span;
     this.#indexes[this.#top] = 0;
   }
 
+  /** Returns a span with only the head, whose prefix is never read. */
+  #createHeadSpan(target: number): number {
+    const span = this.#createSpan();
+    this.#counts[span] = 1;
+    this.#getPage(span)[getOffset(span, 0) + prefixInts] = target;
+    return span;
+  }
+
   /** Returns an empty span. */
   #createSpan(): number {
-    const span = this.#freeSpans.pop() ?? this.#spansUsed++;
-    if (span >> pageShift === this.#pages.length)
-      this.#pages.push(new Int32Array(spansPerPage * spanInts));
+    const span = this.#rows.allocate();
     if (span === this.#counts.length)
       this.#counts = copyIntoLarger(this.#counts, new Uint8Array(2 * span));
     return span;

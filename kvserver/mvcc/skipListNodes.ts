@@ -1,3 +1,5 @@
+import { RowPages } from "./rowPages.js";
+
 /**
  * Skip list nodes, one per key, stored as rows of 32-bit integers in typed arrays so that the garbage collector does
  * not have to trace them. A node keeps its ID for as long as its key exists.
@@ -16,22 +18,22 @@ const nextField = 2;
 const rowInts = 3;
 
 export class SkipListNodes {
-  readonly #pages = [new Int32Array(nodesPerPage * rowInts)];
-  /** Head of the free list, or 0. It is linked through the rows, because growing a large array causes a pause. */
-  #firstFree = 0;
-  #nodesUsed = 1;
+  readonly #rows = new RowPages(pageShift, rowInts);
+  readonly #pages = this.#rows.pages;
+
+  constructor() {
+    const head = this.#rows.allocate();
+    this.#setField(head, nextField, 0);
+  }
 
   /** Total allocated memory, in bytes. */
   get memoryBytes(): number {
-    return this.#pages.length * nodesPerPage * rowInts * 4;
+    return this.#rows.memoryBytes;
   }
 
   /** Creates a node and links it after `previous`. */
   insertAfter(previous: number): number {
-    const node = this.#firstFree || this.#nodesUsed++;
-    if (this.#firstFree !== 0) this.#firstFree = this.next(node);
-    if (node >> pageShift === this.#pages.length)
-      this.#pages.push(new Int32Array(nodesPerPage * rowInts));
+    const node = this.#rows.allocate();
     this.setEpoch(node, 0);
     this.#setField(node, nextField, this.next(previous));
     this.#setField(previous, nextField, node);
@@ -42,8 +44,7 @@ export class SkipListNodes {
   removeAfter(previous: number): void {
     const node = this.next(previous);
     this.#setField(previous, nextField, this.next(node));
-    this.#setField(node, nextField, this.#firstFree);
-    this.#firstFree = node;
+    this.#rows.release(node);
   }
 
   next(node: number): number {

@@ -293,6 +293,19 @@ describe("SkipList levels", () => {
     },
   );
 
+  test("are released with their keys, as are the nodes and the index", () => {
+    const list = new SkipList();
+    const fillAndEmpty = (keyCount: number): number => {
+      for (let n = 0; n < keyCount; n++) list.put(toKey("", n), noBytes);
+      for (let n = 0; n < keyCount; n++) list.delete(toKey("", n));
+      expect(list.size).toBe(0);
+      return list.memoryBytes;
+    };
+    // The first round fills the cache of empty slabs.
+    const cachedBytes = fillAndEmpty(70_000);
+    expect(fillAndEmpty(140_000)).toBeLessThan(cachedBytes + 100_000);
+  });
+
   test("do not keep a span for each survivor of a queue", () => {
     const list = new SkipList();
     const keyCount = 100_000;
