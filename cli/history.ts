@@ -1,5 +1,6 @@
 /** `mprpc-raft history`: shows or changes the history's retention policy. */
 
+import type { Clerk } from "../clerk/clerk.js";
 import { formatBytes, KiB, MiB } from "../lib/bytes.js";
 import { formatDuration } from "../lib/duration.js";
 import { exitCodes, UsageError, type Command } from "./commandLine.js";
@@ -8,7 +9,10 @@ import { clusterFlags, withClerk } from "./openClerk.js";
 const description = `Changes the given limits of the cluster's history, and prints both. Watches and
 reads of past revisions need the history. A revision is compacted once it
 exceeds either limit. "npx mprpc-raft status" shows how far back the history
-reaches.`;
+reaches.
+
+While the age is unlimited and --max-bytes has never been set, revisions older
+than five minutes are kept only up to 64MiB, or the data's size if that is more.`;
 
 const notes = `Requires administrator permissions.`;
 
@@ -39,11 +43,23 @@ export const command: Command<typeof flags> = {
     return withClerk(values, terminal, {}, async (clerk) => {
       const { maxAgeMs, maxBytes } = await clerk.setRetention(change);
       const age = maxAgeMs === Infinity ? "indefinitely" : `for ${formatDuration(maxAgeMs)}`;
-      await terminal.writeOut(`The history is retained ${age}, up to ${formatBytes(maxBytes)}.\n`);
+      const oldLimit = maxAgeMs === Infinity ? await describeOldLimit(clerk) : "";
+      await terminal.writeOut(
+        `The history is retained ${age}, up to ${formatBytes(maxBytes)}.\n${oldLimit}`,
+      );
       return exitCodes.done;
     });
   },
 };
+
+/** Returns a line about the size limit for old revisions, or "" if there is none. */
+async function describeOldLimit(clerk: Clerk): Promise<string> {
+  const statuses = (await clerk.status()).flatMap(({ status }) => status ?? []);
+  const status = statuses.find(({ role }) => role === "leader") ?? statuses[0];
+  if (!status?.maxOldHistoryBytes) return "";
+  const size = formatBytes(status.maxOldHistoryBytes);
+  return `Revisions older than five minutes are retained only up to ${size}, until --max-bytes is set.\n`;
+}
 
 function parseQuantity(
   flag: string,

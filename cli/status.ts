@@ -148,7 +148,10 @@ function formatHistory(nodes: readonly NodeStatus[]): string {
   const maxAge = leader.maxHistoryMs > 0 ? ` of ${formatDuration(leader.maxHistoryMs)}` : "";
   const age = `${formatDuration(leader.historyMs)}${maxAge}`;
   const size = `${formatBytes(leader.historyBytes)} of ${formatBytes(leader.historyLimitBytes)}`;
-  return `History: ${age}, ${size}, from revision ${leader.historyFloor}\n`;
+  const { maxOldHistoryBytes } = leader;
+  const oldSize =
+    maxOldHistoryBytes > 0 ? ` (${formatBytes(maxOldHistoryBytes)} beyond 5 min)` : "";
+  return `History: ${age}, ${size}${oldSize}, from revision ${leader.historyFloor}\n`;
 }
 
 function formatRow({ id, address, status, cppRole }: NodeStatus, columns: Columns): string[] {

@@ -4,7 +4,7 @@ import { MiB } from "../../lib/bytes.js";
 import type { Timer } from "../../lib/environment.js";
 import { keysPerStep } from "../../lib/scheduler.js";
 import { KvMaintenanceMethods } from "../../proto/index.js";
-import { probeTimeoutMs, unlimitedHistoryMs } from "../../proto/limits.js";
+import { defaultHistoryMs, probeTimeoutMs, unlimitedHistoryMs } from "../../proto/limits.js";
 import { MprpcController } from "../../rpc/mprpcController.js";
 import type { KvOptions } from "../options.js";
 import type { KvStateMachine } from "../state/kvStateMachine.js";
@@ -26,6 +26,7 @@ export interface CompactorConfig extends Pick<
 const tolerance = 1 / 8;
 /** A full store still retains this much history, so that watches and paginated reads keep working. */
 const minHistoryBytes = 4 * MiB;
+const minOldHistoryBytes = 64 * MiB;
 const freedPerTick = 4 * keysPerStep;
 
 /**
@@ -37,7 +38,8 @@ const freedPerTick = 4 * keysPerStep;
  * was taken, so a restart can delay their expiry, but never advance it.
  *
  * A node that serves etcd clients has no default age limit. Unless an administrator has chosen a limit, the leader logs
- * that as the policy, so it also holds while that node is down.
+ * that as the policy, so it also holds while that node is down. Without an age limit, a few writes per second would
+ * fill the default size limit, so `maxOldBytes` applies until an administrator chooses a size.
  */
 export class Compactor {
   readonly #config: CompactorConfig;
@@ -60,6 +62,15 @@ export class Compactor {
       maxAgeMs: maxAgeMs || this.#defaultMaxAgeMs,
       maxBytes: maxBytes || options.defaultHistoryBytes,
     };
+  }
+
+  /** The size limit for the revisions that are older than `defaultHistoryMs`, or null if they have none of their own. */
+  get maxOldBytes(): number | null {
+    const { retention, dataBytes } = this.#config.state.machine;
+    const { maxAgeMs, maxBytes } = this.policy;
+    if (maxAgeMs !== unlimitedHistoryMs || retention.maxBytes > 0) return null;
+    const maxOldBytes = Math.max(minOldHistoryBytes, dataBytes);
+    return maxOldBytes < maxBytes ? maxOldBytes : null;
   }
 
   /** A lower bound on how far back the history reaches, in log time. */
@@ -147,7 +158,8 @@ export class Compactor {
   /** If Raft rejects the entry, the next check retries it. */
   #proposeIfDue(): void {
     const { raft, clock } = this.#config;
-    const [revision, limitBytes] = [this.#findExpired(), this.#findNewLimit()];
+    const revision = this.#findExpired() || this.#findExcess();
+    const limitBytes = this.#findNewLimit();
     const maxAgeMs = this.#mustLiftAgeLimit ? unlimitedHistoryMs : 0;
     if (revision === 0 && limitBytes === 0 && maxAgeMs === 0) return;
     const entry = encodeHistoryEntry(clock.timeMs, { revision, maxAgeMs, limitBytes });
@@ -164,6 +176,16 @@ export class Compactor {
     const oldest = marks.find(({ revision }) => revision > floor);
     if (oldest === undefined || oldest.timeMs > cutoffMs - maxAgeMs * tolerance) return 0;
     return marks.findLast(({ timeMs }) => timeMs <= cutoffMs)!.revision;
+  }
+
+  /** Returns the revision to compact at so that the old revisions fit into `maxOldBytes`, or 0. */
+  #findExcess(): number {
+    const { data } = this.#config.state.machine;
+    const { maxOldBytes } = this;
+    if (maxOldBytes === null || data.historyBytes <= maxOldBytes) return 0;
+    const recentSinceMs = this.#nowMs - defaultHistoryMs;
+    const lastOld = this.#times.marks.findLast(({ timeMs }) => timeMs <= recentSinceMs);
+    return lastOld === undefined ? 0 : data.findFloor(lastOld.revision, maxOldBytes);
   }
 
   /**

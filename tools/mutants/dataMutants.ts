@@ -117,6 +117,23 @@ export const dataMutants: readonly Mutant[] = [
     to: "timeMs <= cutoffMs + maxAgeMs)",
   },
   {
+    name: "recent revisions limited as old",
+    breaks:
+      "without an age limit, a revision of the last five minutes is compacted below the size limit",
+    layer,
+    file: "kvserver/requests/compactor.ts",
+    from: "this.#nowMs - defaultHistoryMs;",
+    to: "this.#nowMs;",
+  },
+  {
+    name: "chosen history size ignored",
+    breaks: "old revisions are compacted below the size limit that an administrator has set",
+    layer,
+    file: "kvserver/requests/compactor.ts",
+    from: " || retention.maxBytes > 0) return null;",
+    to: ") return null;",
+  },
+  {
     name: "compacted value in a watch",
     breaks: "a watch from the compacted revision reveals a deleted value",
     layer,

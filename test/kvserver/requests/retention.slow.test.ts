@@ -134,6 +134,13 @@ test("where etcd clients are served, only its size limits the history by default
   const clerk = cluster.clerk();
   const file = ["-f", cluster.nodesFile];
   expect(await clerk.setRetention({})).toEqual({ maxAgeMs: Infinity, maxBytes: 1024 * MiB });
+  expect(await outputOf(runInTerminal(history, file))).toMatch(
+    /^Revisions older than five minutes are retained only up to 64.0 MiB, until --max-bytes is set/m,
+  );
+  expect((await runInTerminal(doctor, file)).out).toContain("of 1.0 GiB (64.0 MiB beyond 5 min),");
+  expect(await outputOf(runInTerminal(history, [...file, "--max-bytes", "1GiB"]))).toBe(
+    "The history is retained indefinitely, up to 1.0 GiB.\n",
+  );
   expect(await clerk.setRetention({ maxAgeMs: 60_000 })).toMatchObject({ maxAgeMs: 60_000 });
   const change = ["--max-age", "unlimited", "--max-bytes", "3KiB"];
   expect(await outputOf(runInTerminal(history, [...file, ...change]))).toBe(

@@ -1,6 +1,7 @@
 import { expect, test } from "vitest";
 import { KiB, MiB } from "../../../lib/bytes.js";
-import { runScenario } from "../labs/kv/helpers.js";
+import { unlimitedHistoryMs } from "../../../proto/limits.js";
+import { runScenario, waitForLeader } from "../labs/kv/helpers.js";
 
 const maxAgeMs = 16_000;
 const options = { clients: 1, snapshotLogBytes: 1_000, kv: { defaultHistoryMs: maxAgeMs } };
@@ -38,5 +39,43 @@ test("the memory of expired revisions is freed without further writes", async ()
     const { memoryBytes } = data;
     await cluster.sleep(maxAgeMs * 1.5);
     expect(data.memoryBytes).toBeLessThan(memoryBytes - MiB);
+  });
+});
+
+const minuteMs = 60_000;
+const unlimited = {
+  clients: 1,
+  nodes: 1,
+  maxMs: 15 * minuteMs,
+  segmentBytes: 4 * MiB,
+  kv: { defaultHistoryMs: unlimitedHistoryMs, defaultHistoryBytes: 1024 * MiB },
+};
+const largeValue = "v".repeat(MiB);
+
+test("without an age limit, revisions older than five minutes are limited to 64 MiB", async () => {
+  await runScenario(1, unlimited, async (cluster, [clerk]) => {
+    const { data } = await waitForLeader(cluster);
+    for (let i = 0; i <= 80; i++) await clerk!.put("key", largeValue);
+    await cluster.sleep(4.5 * minuteMs);
+    for (let i = 0; i < 20; i++) await clerk!.put("key", largeValue);
+    expect(data.floor).toBe(1);
+    await cluster.sleep(minuteMs);
+    expect(data.historyBytes).toBeGreaterThan((20 + 56) * MiB);
+    expect(data.historyBytes).toBeLessThan((20 + 64) * MiB);
+    await cluster.sleep(5 * minuteMs);
+    expect(data.historyBytes).toBeGreaterThan(56 * MiB);
+    expect(data.historyBytes).toBeLessThan(64 * MiB);
+    const { lastIndex } = cluster.leader!.core!.log;
+    await cluster.sleep(minuteMs);
+    expect(cluster.leader!.core!.log.lastIndex).toBe(lastIndex);
+  });
+});
+
+test("more than 64 MiB of old revisions remain if the data is as large", async () => {
+  await runScenario(1, unlimited, async (cluster, [clerk]) => {
+    const { data } = await waitForLeader(cluster);
+    for (let i = 0; i < 140; i++) await clerk!.put(`key${i % 72}`, largeValue);
+    await cluster.sleep(6 * minuteMs);
+    expect(data.historyBytes).toBeGreaterThan(68 * MiB);
   });
 });
