@@ -1,77 +1,80 @@
-import { compareBytes } from "../../lib/bytes.js";
-import { keysPerStep } from "../../lib/scheduler.js";
-import { Heap } from "./heap.js";
+import { noBytes } from "../../lib/bytes.js";
+import { left, noNode, right, type DeletionIndex } from "./deletionIndex.js";
 import type { History } from "./history.js";
-import { noBlock } from "./versions.js";
+import { justAfter } from "./keyWalk.js";
+import { noBlock, type Versions } from "./versions.js";
 
-/** The unread part of a run of deletions. */
-interface Run {
-  next: number;
-  remaining: number;
-}
-
-/** The keys in a range that were deleted after a given revision, in key order. Merges the history's sorted runs. */
+/**
+ * Iterates over the keys of a range that were deleted after a given revision, as `KeyWalk` does over the live keys.
+ * It visits only the first such deletion of each key, because later ones delete versions that are too new.
+ */
 export class DeletedKeys {
-  readonly #history: History;
-  /** 1 for ascending order, -1 for descending order. */
-  readonly #direction: number;
-  /** Ordered by their next key. */
-  readonly #runs: Heap<Run>;
-  /** Runs are found back to front. The events in [`#low`, `#high`) and from `#end` on have not been searched yet. */
-  #low = 0;
-  #high = 0;
-  #end: number;
-  /** Fixed at the first key, so that a reader is not charged for merging what others delete while it reads. */
-  #workPerKey: number | undefined;
+  readonly #index: DeletionIndex;
+  readonly #versions: Versions;
+  readonly #reverse: boolean;
+  /** The first event after the revision. */
+  readonly #since: number;
+  /** `#node` is valid only while `DeletionIndex.addedCount` equals this value. */
+  #addedCount = -1;
+  #node = noNode;
+  #from: Uint8Array = noBytes;
+  #end: Uint8Array | null = null;
 
-  constructor(history: History, revision: number, reverse: boolean) {
-    this.#history = history;
-    this.#direction = reverse ? -1 : 1;
-    this.#runs = new Heap(
-      (a, b) =>
-        this.#direction * compareBytes(history.keyDeletedBy(a.next), history.keyDeletedBy(b.next)) <
-        0,
+  constructor(history: History, versions: Versions, revision: number, reverse: boolean) {
+    this.#index = history.deletions;
+    this.#versions = versions;
+    this.#reverse = reverse;
+    this.#since = history.after(revision);
+  }
+
+  /** True if keys were deleted, in which case `restart` must be called before `peek`. */
+  get isStale(): boolean {
+    return this.#addedCount !== this.#index.addedCount;
+  }
+
+  /** Repositions the iterator on the range [`from`, `end`). */
+  restart(from: Uint8Array, end: Uint8Array | null): void {
+    this.#addedCount = this.#index.addedCount;
+    this.#from = from;
+    this.#end = end;
+    if (this.#reverse) this.#moveBackTo(this.#index.seek(end, left, this.#since));
+    else this.#moveForwardTo(this.#index.seek(from, right, this.#since));
+  }
+
+  /** Returns the version that the next deletion deleted, or `noBlock` at the end of the range. */
+  peek(): number {
+    return this.#node === noNode ? noBlock : this.#index.block(this.#node);
+  }
+
+  /** Advances past the key returned by `peek`. */
+  advance(): void {
+    const index = this.#index;
+    if (this.#reverse) return this.#moveBackTo(index.step(this.#node, left, this.#since));
+    const key = this.#versions.key(this.peek());
+    const next = index.step(this.#node, right, this.#since);
+    this.#moveForwardTo(
+      this.#hasKey(next, key) ? index.seek(justAfter(key), right, this.#since) : next,
     );
-    this.#end = history.after(revision);
   }
 
-  /** True if `search` has seen all events. */
-  get isUpToDate(): boolean {
-    return this.#low === this.#high && this.#end === this.#history.end;
+  /** @param node the first deletion of its key. */
+  #moveForwardTo(node: number): void {
+    const isPastEnd =
+      node !== noNode && this.#end !== null && this.#index.compareKey(node, this.#end) >= 0;
+    this.#node = isPastEnd ? noNode : node;
   }
 
-  /** Searches a bounded number of runs for deletions in [`from`, `end`). Returns false if runs remain. */
-  search(from: Uint8Array, end: Uint8Array | null): boolean {
-    const history = this.#history;
-    for (let searched = 0; searched < keysPerStep && !this.isUpToDate;) {
-      if (this.#low === this.#high) {
-        this.#low = this.#end;
-        this.#high = this.#end = history.end;
-      }
-      const runEnd = this.#high;
-      const runStart = history.runStart(runEnd - 1, this.#low);
-      this.#high = runStart;
-      if (history.deletedBy(runStart) === noBlock) continue;
-      searched++;
-      const low = history.lowerBound(from, runStart, runEnd);
-      const high = end === null ? runEnd : history.lowerBound(end, low, runEnd);
-      if (low < high)
-        this.#runs.push({ next: this.#direction > 0 ? low : high - 1, remaining: high - low });
-    }
-    return this.isUpToDate;
+  /** @param node the last deletion of its key. */
+  #moveBackTo(node: number): void {
+    const index = this.#index;
+    this.#node = noNode;
+    if (node === noNode || index.compareKey(node, this.#from) < 0) return;
+    const key = this.#versions.key(index.block(node));
+    const hasEarlier = this.#hasKey(index.step(node, left, this.#since), key);
+    this.#node = hasEarlier ? index.seek(key, right, this.#since) : node;
   }
 
-  /** Returns the final version of the next deleted key, or `noBlock`. A key appears once per deletion. */
-  first(): number {
-    const run = this.#runs.first();
-    return run === undefined ? noBlock : this.#history.deletedBy(run.next);
-  }
-
-  /** Removes the next key. Returns the work of restoring the order, in units of reading one key. */
-  shift(): number {
-    const run = this.#runs.shift()!;
-    run.next += this.#direction;
-    if (--run.remaining > 0) this.#runs.push(run);
-    return (this.#workPerKey ??= this.#runs.height >> 1);
+  #hasKey(node: number, key: Uint8Array): boolean {
+    return node !== noNode && this.#index.compareKey(node, key) === 0;
   }
 }

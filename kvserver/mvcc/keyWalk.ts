@@ -55,3 +55,10 @@ export class KeyWalk {
     else this.#begin = this.#keys.next(this.#begin);
   }
 }
+
+/** Returns the immediate successor of `key`: the same key with a zero byte appended. */
+export function justAfter(key: Uint8Array): Uint8Array {
+  const after = new Uint8Array(key.length + 1);
+  after.set(key);
+  return after;
+}

@@ -4,8 +4,8 @@ import { SkipList } from "../../../kvserver/skipList.js";
 import { noBytes, toLatin1 } from "../../../lib/bytes.js";
 import { keysPerStep } from "../../../lib/scheduler.js";
 import { endOfKeys } from "../../../proto/keyValue.js";
-import { countCompares } from "../../support/countCompares.js";
 import { drainCursor } from "../../support/modelStore.js";
+import { countCompares } from "./countCompares.js";
 
 const keyCount = 10_000;
 const everything = { key: noBytes, end: endOfKeys };
@@ -76,7 +76,7 @@ test.each([false, true])(
   },
 );
 
-test("a cursor reports the work of merging unordered deletions by pausing", () => {
+test("a cursor makes few comparisons per key, even if the deletions were unordered", () => {
   const list = createStore();
   for (const n of allNumbers) list.delete(toKey((n * 7_919) % keyCount));
   list.commit();

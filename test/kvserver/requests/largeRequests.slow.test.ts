@@ -249,11 +249,14 @@ describe("maxKeysPerRequest counts", () => {
   });
 
   test.each([
-    ["deletions", (i: number) => ({ kind: remove, key: bytes(`k${999 - i}`) })],
-    ["versions", (i: number) => ({ key: bytes(`k${i % 10}`) })],
+    [
+      "deletions",
+      (i: number) => [{ key: bytes(`k0/${i}`) }, { kind: remove, key: bytes(`k0/${i}`) }],
+    ],
+    ["versions", (i: number) => [{ key: bytes(`k${i % 10}`) }]],
   ])("the later %s that a read of a past revision skips", async (_name, change) => {
     await start({ maxKeysPerRequest: 20_000 });
-    await client.txn({ operations: Array.from({ length: 900 }, (_, i) => change(i)) });
+    await client.txn({ operations: Array.from({ length: 900 }, (_, i) => change(i)).flat() });
     const past = { kind: read, read: { ...all, limit: 150, revision: created } };
     const operations = Array.from({ length: 50 }, () => past);
     expect(await client.txn({ operations })).toMatchObject({ outcome: Outcome.tooManyKeys });

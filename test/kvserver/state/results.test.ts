@@ -149,7 +149,7 @@ describe("reading ranges", () => {
     expect(new Set(result!.entries.map(({ value }) => text(value)))).toEqual(new Set(["old"]));
   });
 
-  test("searches the changes since an old revision for a single key in slices", () => {
+  test("skips the later versions of a single key in slices", () => {
     const [data, leases] = [new SkipList(), new LeaseTable()];
     data.enableRevisions();
     const write = (name: string): void => {
@@ -158,10 +158,11 @@ describe("reading ranges", () => {
     };
     write("gone");
     for (let i = 0; i < 3000; i++) {
+      data.put(bytes("gone"), bytes("new"));
       write(`key${i}`);
-      data.delete(bytes(i === 0 ? "gone" : `key${i}`));
-      data.commit();
     }
+    for (const name of ["gone", "key7"]) data.delete(bytes(name));
+    data.commit();
     const reads = ["gone", "key7"].map((name) => readOf({ key: bytes(name), end: noBytes }));
     const reading = readRanges({ data, leases }, reads, 2);
     expect(reading.next().done).toBe(false);

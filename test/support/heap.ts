@@ -7,11 +7,6 @@ export class Heap<Item> {
     this.#isBefore = isBefore;
   }
 
-  /** The number of levels below the root. */
-  get height(): number {
-    return Math.max(0, 31 - Math.clz32(this.#items.length));
-  }
-
   first(): Item | undefined {
     return this.#items[0];
   }
