@@ -146,5 +146,9 @@ function expectString(value: unknown): string {
 }
 
 function wrong(value: unknown, expected: string): UsageError {
-  return new UsageError(`${shorten(JSON.stringify(value) ?? "nothing")} is not ${expected}`);
+  try {
+    return new UsageError(`${shorten(JSON.stringify(value) ?? "nothing")} is not ${expected}`);
+  } catch {
+    return new UsageError(`a value that is nested more than 1,000 levels deep is not ${expected}`);
+  }
 }

@@ -335,6 +335,16 @@ describe("a watch", () => {
       expect(nodes.flatMap(({ requests }) => requests)).toEqual([]);
     }));
 
+  it("with too many ranges is rejected with the limit", () =>
+    withWatches(async ({ clerk }) => {
+      const ranges = Array.from({ length: 1_025 }, (_, n) => ({ prefix: `${n}/` }));
+      expect(() => clerk.watchRange(ranges)).toThrow("limited to 1024 ranges (got 1025)");
+      const watch = clerk.watchRange(ranges.slice(1));
+      await watch.ready();
+      await clerk.put("1024/key", "v");
+      for await (const event of watch) return expect(event.key).toBe("1024/key");
+    }));
+
   it("fails when no node can serve it", () =>
     withWatches(async ({ clerk, cluster, nodes }) => {
       for (const node of nodes) {

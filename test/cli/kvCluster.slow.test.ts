@@ -225,6 +225,12 @@ describe("txn", () => {
     expect(ran).toMatchObject({ code: 2, out: "" });
     expect(ran.err).toMatch(message);
   });
+
+  it("rejects deeply nested JSON as a usage error", async () => {
+    const ran = await kv(["txn"], `${"[".repeat(30_000)}${"]".repeat(30_000)}`);
+    expect(ran).toMatchObject({ code: 2, out: "" });
+    expect(ran.err).toContain(" is not an object");
+  });
 });
 
 it.each([

@@ -1,6 +1,7 @@
 /** Generic HTTP and gRPC clients check only a call's status, so a failed `KeyValue` request must not have the status OK. */
 
 import { Outcome } from "../../../proto/keyValue.js";
+import { replicated } from "../../../proto/limits.js";
 import type { RpcService } from "../../../rpc/service.js";
 import { RpcError, RpcStatus, withoutStack } from "../../../rpc/status.js";
 import type { KeyValueService } from "../native/keyValueService.js";
@@ -24,7 +25,7 @@ const failures: Readonly<Record<Outcome, Failure | null>> = {
   [Outcome.valueTooLarge]: [
     RpcStatus.FAILED_PRECONDITION,
     "VALUE_TOO_LARGE",
-    "the resulting value would exceed the size limit",
+    `the resulting value would exceed the limit of ${replicated.maxValueBytes} bytes; use several keys`,
   ],
   [Outcome.notANumber]: [
     RpcStatus.FAILED_PRECONDITION,

@@ -105,7 +105,11 @@ describe("mayHaveHappened", () => {
     nodes[0]!.only.fail(RpcStatus.UNAVAILABLE, "connection reset", true);
     await settled();
     nodes[1]!.only.reply("ErrValueTooLarge");
-    expect(await failure).toMatchObject({ code: "VALUE_TOO_LARGE", mayHaveHappened: false });
+    expect(await failure).toMatchObject({
+      code: "VALUE_TOO_LARGE",
+      message: expect.stringContaining("limited to 16777216 bytes"),
+      mayHaveHappened: false,
+    });
   });
 
   it.each([

@@ -258,6 +258,6 @@ describe.each(["number", "bigint"])("with --int64 %s", (mode) => {
       expect(() => type.fromJson({ a: values[kind] })).toThrow("is not a JSON value");
     const cycle: unknown[] = [];
     cycle.push(cycle);
-    expect(() => type.fromJson({ cycle })).toThrow("max depth");
+    expect(() => type.fromJson({ cycle })).toThrow("nested at most 100 levels deep");
   });
 });
