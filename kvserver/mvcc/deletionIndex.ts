@@ -1,5 +1,6 @@
 import { randomInt } from "node:crypto";
 import { findFirst } from "../../lib/binarySearch.js";
+import { allocatePages } from "../../lib/systemMemory.js";
 import { toEventId, type EventRing } from "./eventRing.js";
 import type { Versions } from "./versions.js";
 
@@ -163,7 +164,7 @@ export class DeletionIndex {
 
   #allocate(eventId: number, block: number): number {
     const node = this.#end;
-    if ((node & pageMask) === 0) this.#pages.push(new Int32Array(nodesPerPage * intsPerNode));
+    if ((node & pageMask) === 0) this.#pages.push(newPage());
     this.#end = (node + 1) & nodeMask;
     this.#random ^= this.#random << 13;
     this.#random ^= this.#random >>> 17;
@@ -257,4 +258,9 @@ export class DeletionIndex {
 
 function opposite(side: Side): Side {
   return side === left ? right : left;
+}
+
+function newPage(): Int32Array {
+  const length = nodesPerPage * intsPerNode;
+  return new Int32Array(allocatePages(4 * length), 0, length);
 }
