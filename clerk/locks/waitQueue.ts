@@ -20,7 +20,6 @@ import {
   type WatchEvent,
 } from "../../proto/keyValue.js";
 import type { Init } from "../../proto/keyValueCodecs.js";
-import { replicated } from "../../proto/limits.js";
 
 /** The result of a read. */
 export interface QueueEntries {
@@ -52,6 +51,12 @@ export interface Waiter {
   readonly token: number;
 }
 
+/** How many keys are older than a waiter's, at a revision at which its key exists. */
+export interface QueuePosition {
+  readonly revision: number;
+  readonly ahead: number;
+}
+
 export class WaitQueue {
   /** All keys of the queue. */
   readonly range: Range;
@@ -77,6 +82,26 @@ export class WaitQueue {
       { kind: OperationKind.put, key: this.getKey(lease), value, lease, previous: true },
       { kind: OperationKind.read, read: this.#getNearestRead(0) },
     ];
+  }
+
+  /**
+   * Returns the operations that count the keys, and then join the queue with a new lease. A count that follows a write
+   * would have to visit every key.
+   */
+  countAndJoin(lease: Uint8Array, value: Uint8Array): Init<KvOperation>[] {
+    return [this.count(), { kind: OperationKind.put, key: this.getKey(lease), value, lease }];
+  }
+
+  count(): Init<KvOperation> {
+    return { kind: OperationKind.read, read: { ...this.range, countOnly: true } };
+  }
+
+  /** Reads all keys ahead of a waiter. Resolves to undefined if its key has been deleted. */
+  async readPosition(store: QueueStore, waiter: Waiter): Promise<QueuePosition | undefined> {
+    const read = { ...this.#getNearestRead(waiter.token), limit: 0 };
+    const { revision, entries } = await readAt(store, read, 0);
+    const exists = entries.some(({ key }) => equalBytes(key, waiter.key));
+    return exists ? { revision, ahead: entries.length - 1 } : undefined;
   }
 
   /**
@@ -136,7 +161,6 @@ export class WaitQueue {
   }
 
   #toRanges(entries: readonly KvEntry[]): Range[] {
-    if (entries.length > replicated.maxRequestItems) return [this.range];
     return entries.map(({ key }) => ({ key, end: noBytes }));
   }
 }
