@@ -185,6 +185,22 @@ export const recipeMutants: readonly Mutant[] = [
     to: "if (true) add",
   },
   {
+    name: "busy worker's watch not resumed",
+    breaks: "workers that have drained a backlog miss new jobs",
+    layer: "jobs",
+    file: "clerk/recipes/queueBacklog.ts",
+    from: "resume(revision + 1);",
+    to: "",
+  },
+  {
+    name: "share never passes on",
+    breaks: "the share of a stalled worker waits behind later jobs",
+    layer: "jobs",
+    file: "clerk/recipes/queueShare.ts",
+    from: "hash(position) + shift",
+    to: "hash(position)",
+  },
+  {
     name: "job record left behind",
     breaks: "finished jobs fill the store",
     layer,
