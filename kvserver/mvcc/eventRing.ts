@@ -4,7 +4,7 @@ import { allocatePages } from "../../lib/systemMemory.js";
  * A ring buffer with one fixed-size record per change to the store, in pages of 4096 records:
  *
  *     event    | f64 revision | f64 total cost of earlier events |
- *              | i32 cost | i32 position in its run | i32 block before | i32 block now |
+ *              | i32 block before | i32 block now | i32 cost |
  *
  * Event numbers increase monotonically. Pages are addressed by the low bits of the number, so the 30-bit ID from
  * `toEventId` identifies an event for as long as it is in the buffer.
@@ -15,11 +15,10 @@ const pageMask = eventsPerPage - 1;
 const revisionField = 0;
 const totalField = 1;
 const doublesPerEvent = 2;
-const runField = 0;
-const beforeField = 1;
-const nowField = 2;
-const costField = 3;
-const intsPerEvent = 4;
+const beforeField = 0;
+const nowField = 1;
+const costField = 2;
+const intsPerEvent = 3;
 const eventBytes = 8 * doublesPerEvent + 4 * intsPerEvent;
 const idMask = (1 << 30) - 1;
 /**
@@ -41,8 +40,6 @@ export class EventRing {
   /** The page that was emptied last, kept for reuse. */
   #sparePage: Page | null = null;
   #total = totalModulus - 1000;
-  /** The position of the last event in its run. */
-  #run = 0;
   #begin = firstEvent;
   #end = firstEvent;
 
@@ -61,17 +58,13 @@ export class EventRing {
     return pages.length * eventsPerPage * eventBytes;
   }
 
-  /** @param extendsRun whether the event belongs to the same run as the previous event. */
-  push(revision: number, cost: number, before: number, now: number, extendsRun: boolean): number {
+  push(revision: number, cost: number, before: number, now: number): number {
     const event = this.#end;
-    // If the position in the run would overflow its field, the mask resets it to 0, which starts a new run.
-    this.#run = extendsRun ? (this.#run + 1) & idMask : 0;
     if ((event & pageMask) === 0) this.#openPage();
     const { doubles, ints } = this.#getPage(event);
     doubles[doubleIndexOf(event) + revisionField] = revision;
     doubles[doubleIndexOf(event) + totalField] = this.#total;
     const at = indexOf(event);
-    ints[at + runField] = this.#run;
     ints[at + costField] = cost;
     ints[at + beforeField] = before;
     ints[at + nowField] = now;
@@ -102,11 +95,6 @@ export class EventRing {
     if (event === this.#end) return 0;
     const cost = this.#total - this.#getPage(event).doubles[doubleIndexOf(event) + totalField]!;
     return cost < 0 ? cost + totalModulus : cost;
-  }
-
-  /** Returns the first event of the event's run, which may be below `begin`. */
-  runStart(event: number): number {
-    return event - this.#getPage(event).ints[indexOf(event) + runField]!;
   }
 
   /** Returns the block of the version that the event replaced. */
