@@ -3,6 +3,8 @@
  * an enumerable symbol, so a spread copies them, and a new object has none.
  */
 
+import { mapWithOrigins } from "./itemOrigins.js";
+
 type Fields = Record<string, unknown>;
 type Field = [name: string, value: unknown];
 
@@ -101,44 +103,8 @@ function merge(
   return Object.fromEntries([...fields, ...kept]);
 }
 
-/** Maps each item of a schema's result together with its input, which has another index if the schema sorts or filters. */
-function mapWithOrigins(
-  results: readonly unknown[],
-  inputs: readonly unknown[],
-  map: (result: unknown, input: unknown) => unknown,
-): unknown[] {
-  const origins = results.map((result, at) => {
-    const input = inputs[at];
-    return isObject(result) && isObject(input) && isSimilar(result, input) ? input : undefined;
-  });
-  const unused = inputs.filter((input, at) => isObject(input) && origins[at] === undefined);
-  const changed: number[] = [];
-  for (const [at, result] of results.entries()) {
-    if (!isObject(result) || origins[at] !== undefined) continue;
-    const found = unused.findIndex((input) => isSimilar(result, input));
-    if (found === -1) changed.push(at);
-    else origins[at] = unused.splice(found, 1)[0] as Fields;
-  }
-  // The schema has normalized these items, so only their order identifies them.
-  if (changed.length === unused.length)
-    for (const [nth, at] of changed.entries()) origins[at] = unused[nth] as Fields;
-  return results.map((result, at) => map(result, origins[at]));
-}
-
-/** Whether no string, number or boolean differs between the fields that both values have, at any depth. */
-function isSimilar(result: unknown, input: unknown): boolean {
-  if (result === input) return true;
-  if (!isObject(result) || !isObject(input))
-    return typeof result !== typeof input || typeof result === "object";
-  return Object.keys(result).every((name) => isSimilar(result[name], input[name]));
-}
-
-function isObject(value: unknown): value is Fields {
-  return typeof value === "object" && value !== null;
-}
-
 function isRecord(value: unknown): value is Fields {
-  return isObject(value) && !Array.isArray(value);
+  return typeof value === "object" && value !== null && !Array.isArray(value);
 }
 
 /** Also recognizes the objects of another realm. */

@@ -106,6 +106,55 @@ describe("the fields that a schema doesn't know", () => {
     expect(after).toEqual([{ tag: "b", by: "Ada" }]);
   });
 
+  test.each<[string, (tag: string) => string, (a: string, b: string) => number]>([
+    ["normalizes", (tag) => tag.toLowerCase(), () => 0],
+    ["sorts", (tag) => tag, (a, b) => a.localeCompare(b)],
+  ])("are found without a search of an array that the schema %s", async (_, normalize, compare) => {
+    let reads = 0;
+    const countReads = <Item extends object>(it: Item): Item =>
+      new Proxy(it, { get: (target, name) => (reads++, Reflect.get(target, name)) });
+    const schema = z
+      .array(z.object({ kind: z.string(), tag: z.string().transform(normalize) }))
+      .transform((all) => all.toSorted((a, b) => compare(a.tag, b.tag)).map(countReads));
+    const before = Array.from({ length: 500 }, (_item, n) => ({
+      kind: "label",
+      tag: `T${999 - n}`,
+      by: n,
+    }));
+    expect(await update(before, schema, (old) => old)).toEqual(
+      before
+        .map((it) => ({ ...it, tag: normalize(it.tag) }))
+        .toSorted((a, b) => compare(a.tag, b.tag)),
+    );
+    expect(reads).toBeLessThan(100 * before.length);
+  });
+
+  test("stay with a sorted item that gets a default, or refers to itself", async () => {
+    class Task {
+      readonly self = this;
+      readonly id: number;
+      readonly state: string;
+      constructor({ id, state }: { id: number; state: string }) {
+        [this.id, this.state] = [id, state];
+      }
+      toJSON(): object {
+        return { id: this.id, state: this.state };
+      }
+    }
+    const schema = z
+      .array(z.object({ id: z.number(), state: z.string().default("open") }))
+      .transform((all) => all.toSorted((a, b) => a.id - b.id).map((it) => new Task(it)));
+    const tasks = [
+      { id: 2, by: "c" },
+      { id: 2, state: "done", by: "a" },
+      { id: 2, state: "late", by: "b" },
+      { id: 1, state: "done", by: "d" },
+    ];
+    expect(await update(tasks, schema, (old) => old)).toEqual(
+      [3, 0, 1, 2].map((at) => ({ state: "open", ...tasks[at] })),
+    );
+  });
+
   test("stay in an instance of a class", async () => {
     class Counter {
       n;

@@ -327,6 +327,14 @@ export const clerkMutants: readonly Mutant[] = [
     to: "",
   },
   {
+    name: "an update searches an array for each of its items",
+    breaks: "an update of a sorted or normalized array takes quadratic time",
+    layer,
+    file: "clerk/itemOrigins.ts",
+    from: "if (equal.length + column.lacking.length < count) {",
+    to: "if (count < 0) {",
+  },
+  {
     name: "transact commits without checking its reads",
     breaks: "concurrent transactions lose updates",
     layer,
