@@ -13,6 +13,7 @@ export const sections = [
   "rpc",
   "failover",
   "recipes",
+  "scaling",
   "startup",
   "aged",
   "large",
@@ -59,7 +60,9 @@ function readPackageVersion(dir: string): string {
 function readVersions(selected: readonly Section[]): Record<string, string> {
   const versions: Record<string, string> = { "Node.js": process.versions.node };
   if (
-    selected.some((section) => !["single", "rpc", "recipes", "aged", "pages"].includes(section))
+    selected.some(
+      (section) => !["single", "rpc", "recipes", "scaling", "aged", "pages"].includes(section),
+    )
   ) {
     const etcd = /Version: (\S+)/.exec(readOutput("etcd", "--version", getEtcd))![1]!;
     if (etcd.localeCompare("3.7", "en", { numeric: true }) < 0)

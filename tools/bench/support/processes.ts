@@ -10,14 +10,20 @@ const tickMs = 10;
 
 /** Returns the total user and system time of the processes. */
 export function readCpuMs(pids: readonly number[]): number {
-  let ticks = 0;
-  for (const pid of pids) {
-    const text = readFileSync(`/proc/${pid}/stat`, "latin1");
-    // The process name, in parentheses, may contain any character.
-    const fields = text.slice(text.lastIndexOf(")") + 2).split(" ");
-    ticks += Number(fields[11]) + Number(fields[12]);
-  }
-  return ticks * tickMs;
+  return pids.reduce((sum, pid) => sum + readTimesMs(pid, 11), 0);
+}
+
+/** Returns the total user and system time of this process's children that have exited. */
+export function readChildrenCpuMs(): number {
+  return readTimesMs(process.pid, 13);
+}
+
+/** @param at the index of a user time after the process name. Its system time follows it. */
+function readTimesMs(pid: number, at: number): number {
+  const text = readFileSync(`/proc/${pid}/stat`, "latin1");
+  // The process name, in parentheses, may contain any character.
+  const fields = text.slice(text.lastIndexOf(")") + 2).split(" ");
+  return (Number(fields[at]) + Number(fields[at + 1])) * tickMs;
 }
 
 /** @param field `VmRSS` for all resident memory, or `RssAnon` for the part that no file backs. */
