@@ -22,6 +22,8 @@ const bursts: Record<string, (server: Server, count: number) => Promise<number>>
   async "Memory after expiry of 1,000,000 deleted keys"({ clerk }, count) {
     await putAll(clerk, listKeys(count), value);
     await clerk.deleteRange({ prefix: "0" });
+    // The history always keeps its latest revision.
+    await clerk.put("later", "");
     return 0;
   },
 };
