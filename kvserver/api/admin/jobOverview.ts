@@ -31,7 +31,7 @@ import {
 } from "../../../proto/keyValue.js";
 import { createRead } from "../../../proto/keyValueParts.js";
 import { KeyRanges } from "../../state/users/keyRanges.js";
-import { toDisplayText } from "./keyBrowser.js";
+import { formatKey } from "./keyText.js";
 import type {
   DeadLetterView,
   JobName,
@@ -252,7 +252,7 @@ function join(...parts: (Uint8Array | string)[]): Buffer {
 }
 
 function toJobName({ namespace, name }: Found): JobName {
-  return { namespace: toDisplayText(namespace), name: toDisplayText(name) };
+  return { namespace: formatKey(namespace), name: formatKey(name) };
 }
 
 /** The fields may have any type: pass them to `toText` or `toNumber`. */

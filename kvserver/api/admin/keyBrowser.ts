@@ -22,6 +22,7 @@ import { toAsyncIterable } from "../../../rpc/streamSource.js";
 import type { User } from "../../state/users/users.js";
 import { type EncodedResult, type EntryFormat, type Store, type StoreReply } from "../../store.js";
 import { nativeWatchOptions, type EncodedReply } from "../../watch/events.js";
+import { formatKey } from "./keyText.js";
 import {
   keyDelimiters,
   maxListed,
@@ -51,6 +52,20 @@ const maxHistoryMs = 5_000;
 const maxHistoryAttempts = 8;
 const delimiters = [...Buffer.from(keyDelimiters.join(""))];
 
+const notFound = "This key does not exist, and the history has no earlier value of it.";
+const absent = {
+  value: null,
+  isTruncated: false,
+  valueBytes: 0,
+  revision: 0,
+  createRevision: 0,
+  version: 0,
+  ttlMs: null,
+  lease: null,
+};
+/** The control characters that JSON allows as white space. */
+const jsonSpaces = "\r\n\t";
+
 interface ListedKey {
   readonly key: Uint8Array;
   readonly revision: number;
@@ -73,7 +88,7 @@ export async function listKeys(
   });
   const permitted = user.read.isAll ? null : user.read.intersect(prefixRange(noBytes));
   return {
-    prefix: toDisplayText(prefix),
+    prefix: formatKey(prefix),
     breadcrumbs: splitPrefix(prefix),
     entries,
     afterBase64,
@@ -165,6 +180,11 @@ function findSegmentEnd(key: Uint8Array, start: number): number {
   return found.length === 0 ? 0 : Math.min(...found) + 1;
 }
 
+/** Returns the shortest prefix of `next` that sorts after `previous`. A cursor must fit into a URL. */
+function findSeparator(previous: Uint8Array, next: Uint8Array): Uint8Array {
+  return next.subarray(0, next.findIndex((byte, at) => byte !== previous[at]) + 1);
+}
+
 /** Groups keys by their next path segment. Returns the key to continue from, or null at the end. */
 function addEntries(
   entries: KeyEntry[],
@@ -174,11 +194,11 @@ function addEntries(
 ): Uint8Array | null {
   for (let at = 0; at < found.length;) {
     const { key, revision, bytes } = found[at]!;
-    if (entries.length === maxEntries) return key;
+    if (entries.length === maxEntries) return findSeparator(found[at - 1]!.key, key);
     const path = Buffer.from(key.subarray(0, findSegmentEnd(key, prefixBytes)));
     const first = at++;
     if (path.length === 0) {
-      const name = toDisplayText(key);
+      const name = formatKey(key);
       entries.push({ kind: "key", name, keyBase64: toBase64(key), revision, bytes });
       continue;
     }
@@ -186,7 +206,7 @@ function addEntries(
     const hasMore = more && at === found.length;
     // Give the prefix a read of its own, so that its count is exact unless it is large.
     if (hasMore && first > 0) return key;
-    const [name, prefixBase64] = [toDisplayText(path), toBase64(path)];
+    const [name, prefixBase64] = [formatKey(path), toBase64(path)];
     const size = { keys: at - first, bytes: sumBytes(found.slice(first, at)) };
     const afterBase64 = hasMore ? toBase64(keyAfter(found[at - 1]!.key)) : null;
     entries.push({ kind: "prefix", name, prefixBase64, ...size, afterBase64 });
@@ -211,7 +231,7 @@ export async function readRanges(
   throw new HttpError(422, "the read exceeds the node's maxKeysPerRequest or maxResultBytes");
 }
 
-/** Returns a key's current value and its history. @throws HttpError if the key does not exist. */
+/** Returns a key's current value and its history. @throws HttpError if it has neither. */
 export async function getKeyView(
   store: Store,
   { controller }: StoreCaller,
@@ -219,18 +239,22 @@ export async function getKeyView(
 ): Promise<KeyView> {
   const [result] = await readRanges(store, controller, [createRead(key)]);
   const [entry] = decodeEntries(result!.chunks);
-  if (entry === undefined) throw new HttpError(404, "key not found");
-  const { value, modRevision, createRevision, version, lease, ttlMs } = entry;
+  const until = entry?.modRevision ?? store.revision;
   // Cancel the watch after a while, because it would wait indefinitely if the node has no memory for a large reply.
   const timer = setTimeout(() => controller.startCancel(), maxHistoryMs);
-  const history = await readHistory(store, controller, entry).catch((error: unknown) => {
+  const history = await readHistory(store, controller, key, until).catch((error: unknown) => {
     if (error instanceof RpcError) return { history: null, historyFloor: 0 };
     throw error;
   });
   clearTimeout(timer);
+  if (entry === undefined) {
+    if (history.history?.length === 0) throw new HttpError(404, notFound);
+    return { key: formatKey(key), ...absent, ...history };
+  }
+  const { value, modRevision, createRevision, version, lease, ttlMs } = entry;
   return {
-    key: toDisplayText(key),
-    ...formatValue(value, valueBytesShown),
+    key: formatKey(key),
+    ...formatValue(value, valueBytesShown, jsonSpaces),
     valueBytes: value.length,
     revision: modRevision,
     createRevision,
@@ -241,13 +265,14 @@ export async function getKeyView(
   };
 }
 
-/** Replays a key's changes up to `newest`. This uses a watch, because reads of past revisions cannot find deletions. */
+/** Replays a key's changes up to `until`. This uses a watch, because reads of past revisions cannot find deletions. */
 async function readHistory(
   store: Store,
   controller: MprpcController,
-  newest: KvEntry,
+  key: Uint8Array,
+  until: number,
 ): Promise<Pick<KeyView, "history" | "historyFloor">> {
-  const ranges = [{ key: newest.key, end: noBytes }];
+  const ranges = [{ key, end: noBytes }];
   const versions: KvEntry[] = [];
   const keep = (entry: KvEntry): void => {
     // Copy the value, so that it does not retain its reply. One extra byte is kept to detect truncation.
@@ -263,29 +288,31 @@ async function readHistory(
       requiresLeader: false,
     });
     for await (const message of await toAsyncIterable(watch, controller)) {
-      const { outcome, revision, events } = message as EncodedReply;
+      const { outcome, revision, events, fragment } = message as EncodedReply;
       if (outcome === Outcome.compacted) return revision;
       for (const { entry, previous } of events.flatMap((e) => watchReplyCodec.decode(e).events)) {
         if (versions.length === 0 && previous !== null) keep(previous);
         keep(entry);
-        if (entry.modRevision >= newest.modRevision) return null;
+        if (entry.modRevision >= until) return null;
       }
+      // A key that does not exist may have no event at that revision.
+      if (revision >= until && !fragment) return null;
     }
     throw new RpcError(RpcStatus.UNAVAILABLE, "the watch has ended");
   };
   let from = 1;
-  for (let attempt = 0; from <= newest.modRevision; attempt++) {
+  for (let attempt = 0; from <= until; attempt++) {
     const oldest = await replay(from);
     if (oldest === null) break;
     // On a busy node the oldest revision keeps advancing, so each retry leaves a wider margin.
-    const available = Math.max(0, newest.modRevision + 1 - oldest);
+    const available = Math.max(0, until + 1 - oldest);
     from = oldest + Math.floor((available * attempt) / maxHistoryAttempts);
   }
   const history: KeyVersion[] = [];
   for (const { modRevision: revision, version, value } of versions.toReversed()) {
     // Escaping a binary value can take milliseconds, so yield to avoid delaying heartbeats.
     await yieldToEventLoop();
-    const shown = formatValue(value, oldValueBytesShown);
+    const shown = formatValue(value, oldValueBytesShown, jsonSpaces);
     history.push({ revision, ...shown, ...(version === 0 && { value: null }) });
   }
   return { history, historyFloor: from - 1 };
@@ -297,26 +324,35 @@ function splitPrefix(prefix: Uint8Array): NamedPrefix[] {
   for (let start = 0, end = 0; start < prefix.length; start = end) {
     const isLast = segments.length === maxBreadcrumbs - 1;
     end = (isLast ? 0 : findSegmentEnd(prefix, start)) || prefix.length;
-    const name = toDisplayText(prefix.subarray(start, end));
+    const name = formatKey(prefix.subarray(start, end));
     segments.push({ name, prefixBase64: toBase64(prefix.subarray(0, end)) });
   }
   return segments;
 }
 
-/** Decodes up to `maxBytes` of a value for display. */
+/** Decodes up to `maxBytes` of a value for display, escaping non-printable characters other than those in `except`. */
 export function formatValue(
   value: Uint8Array,
   maxBytes: number,
+  except = "\n\t",
 ): { value: string; isTruncated: boolean } {
   const isTruncated = value.length > maxBytes;
-  return { value: toDisplayText(value.subarray(0, maxBytes), "\n\t", isTruncated), isTruncated };
+  const shown = value.subarray(0, maxBytes);
+  try {
+    const decoder = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
+    // Streaming mode drops an incomplete character at the end.
+    const text = decoder.decode(shown, { stream: isTruncated });
+    return { value: escapeControls(text, except), isTruncated };
+  } catch {
+    return { value: escapeBytes(shown), isTruncated };
+  }
 }
 
 /** Formats a range as "key", "prefix*" or "start … end". */
 export function formatRange({ key, end }: Range): string {
-  if (end.length === 0 || equalBytes(end, keyAfter(key))) return toDisplayText(key);
-  if (isPrefixRange({ key, end })) return `${toDisplayText(key)}*`;
-  return `${toDisplayText(key)} … ${toDisplayText(end)}`;
+  if (end.length === 0 || equalBytes(end, keyAfter(key))) return formatKey(key);
+  if (isPrefixRange({ key, end })) return `${formatKey(key)}*`;
+  return `${formatKey(key)} … ${formatKey(end)}`;
 }
 
 /** Returns a prefix that all keys of the range have. */
@@ -327,16 +363,4 @@ function getCommonPrefix({ key, end }: Range): Uint8Array {
 
 function toBase64(bytes: Uint8Array): string {
   return Buffer.from(bytes).toString("base64url");
-}
-
-/** Decodes bytes for display, escaping non-printable characters other than those in `except`. */
-export function toDisplayText(bytes: Uint8Array, except = "", isTruncated = false): string {
-  try {
-    const decoder = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
-    // Streaming mode drops an incomplete character at the end.
-    const text = decoder.decode(bytes, { stream: isTruncated });
-    return escapeControls(text, except);
-  } catch {
-    return escapeBytes(bytes);
-  }
 }

@@ -10,13 +10,8 @@ import type { FrontEndParts } from "../../requests/serviceParts.js";
 import { KeyRanges } from "../../state/users/keyRanges.js";
 import type { User } from "../../state/users/users.js";
 import { type LeaseInfo, type LeaseListing } from "../../store.js";
-import {
-  formatRange,
-  formatValue,
-  readRanges,
-  toDisplayText,
-  type StoreCaller,
-} from "./keyBrowser.js";
+import { formatRange, formatValue, readRanges, type StoreCaller } from "./keyBrowser.js";
+import { formatKey } from "./keyText.js";
 import {
   maxListed,
   type LeaseList,
@@ -80,14 +75,14 @@ async function toLeaseViews(
     owner,
     ttlMs,
     leftMs,
-    keys: keys.filter((key) => !isLockKey(key, id)).map((key) => toDisplayText(key)),
+    keys: keys.filter((key) => !isLockKey(key, id)).map((key) => formatKey(key)),
     hasOnlyReservedKeys: keys.length > 0 && keys.every((key) => reserved.includes(createRead(key))),
     locks: keys
       .filter((key) => isLockKey(key, id))
       .map((key) => {
         const holder = holders.get(toLatin1(key)) ?? null;
         return {
-          name: toDisplayText(getQueue(key).key.subarray(0, -1)),
+          name: formatKey(getQueue(key).key.subarray(0, -1)),
           waiting: Math.max(0, counts.get(getQueueId(key))! - 1),
           holder,
         };

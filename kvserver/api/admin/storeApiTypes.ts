@@ -6,7 +6,7 @@
  * | ---------------------------- | ------------------------------------------- |
  * | `/api/keys?prefix=P&after=K` | `KeyPage`; P and K in base64url, or omitted |
  * | `/api/size?prefix=P&after=K` | `PrefixSize` of up to 32,000 keys           |
- * | `/api/key?key=K`             | `KeyView`, or status 404                    |
+ * | `/api/key?key=K`             | `KeyView`; 404 if the key has no history    |
  * | `/api/leases`                | `LeaseList`                                 |
  * | `/api/jobs`                  | `JobOverview`                               |
  */
@@ -57,7 +57,8 @@ export interface KeyVersion {
 
 export interface KeyView {
   key: string;
-  value: string;
+  /** Null if the key does not exist. Its size, revisions and version are then 0. */
+  value: string | null;
   valueBytes: number;
   /** Whether `value` has been truncated. */
   isTruncated: boolean;

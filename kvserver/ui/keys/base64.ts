@@ -1,13 +1,21 @@
-/** Converts keys to base64url, the encoding used by the admin API. */
+/** Converts between the displayed text of a key and base64url, the encoding used by the admin API. */
 
-/** Encodes a key entered by the user. \xNN denotes one byte; all other text is UTF-8. */
-export function encodeKey(typed: string): string {
-  const parts = typed.split(/\\x([0-9a-f]{2})/i);
-  // Odd-numbered parts are the captured hex digits.
-  const bytes = parts.flatMap((part, at) =>
-    at % 2 === 0 ? [...new TextEncoder().encode(part)] : [Number.parseInt(part, 16)],
-  );
-  // `btoa` takes a binary string with one character per byte.
-  const latin1 = bytes.map((byte) => String.fromCharCode(byte)).join("");
-  return btoa(latin1).replaceAll("+", "-").replaceAll("/", "_").replaceAll("=", "");
+import { formatKey, parseKey, toBinaryString } from "../../api/admin/keyText.js";
+
+/** A node accepts 16 KiB of HTTP headers, which include the URL. */
+export const maxQueryLength = 15_000;
+
+export function encodeKey(text: string): string {
+  const base64 = btoa(toBinaryString(parseKey(text)));
+  return base64.replaceAll("+", "-").replaceAll("/", "_").replaceAll("=", "");
+}
+
+/** Returns an empty string for invalid input, such as that of a truncated link. */
+export function decodeKey(base64: string): string {
+  try {
+    const binary = atob(base64.replaceAll("-", "+").replaceAll("_", "/"));
+    return formatKey(Uint8Array.from(binary, (character) => character.charCodeAt(0)));
+  } catch {
+    return "";
+  }
 }

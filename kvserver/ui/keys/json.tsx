@@ -13,16 +13,20 @@ export function formatJson(text: string): ComponentChild[] | null {
   if (!/^\s*[{[]/.test(text) || !isJson(text)) return null;
   let depth = 0;
   const newline = (): string => `\n${"  ".repeat(Math.min(depth, maxIndent))}`;
-  return text.match(tokens)!.flatMap((token): ComponentChild[] => {
-    if (token === "{" || token === "[") depth++;
-    if (token === "}" || token === "]") {
-      depth--;
-      return [newline() + token];
-    }
-    if (token === "{" || token === "[" || token === ",") return [token + newline()];
-    if (token.endsWith(":")) return [token, " "];
-    return [<span class={token.startsWith('"') ? "json-string" : "json-literal"}>{token}</span>];
-  });
+  // Valid JSON has carriage returns only as white space.
+  return text
+    .replaceAll("\r", "")
+    .match(tokens)!
+    .flatMap((token): ComponentChild[] => {
+      if (token === "{" || token === "[") depth++;
+      if (token === "}" || token === "]") {
+        depth--;
+        return [newline() + token];
+      }
+      if (token === "{" || token === "[" || token === ",") return [token + newline()];
+      if (token.endsWith(":")) return [token, " "];
+      return [<span class={token.startsWith('"') ? "json-string" : "json-literal"}>{token}</span>];
+    });
 }
 
 function isJson(text: string): boolean {

@@ -1,9 +1,11 @@
-import { useMemo, useState } from "preact/hooks";
+import { useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
 import { maxListed, type KeyVersion, type KeyView } from "../../api/admin/storeApiTypes.js";
 import { usePolled } from "../api.js";
 import { bytes, count, span } from "../format.js";
-import { Problem } from "../problem.js";
+import { decodeKey, maxQueryLength } from "./base64.js";
 import { formatJson } from "./json.js";
+import { isVisible } from "./place.js";
+import { RequestFailure } from "./requestFailure.js";
 
 const pollMs = 2000;
 
@@ -13,21 +15,52 @@ interface KeyDetailsProps {
 }
 
 export function KeyDetails({ keyBase64, backLink }: KeyDetailsProps) {
-  const { value: view, error } = usePolled<KeyView>(`api/key?key=${keyBase64}`, pollMs);
+  const back = useRef<HTMLAnchorElement>(null);
+  useLayoutEffect(() => {
+    // On a narrow screen, the details replace the list.
+    if (!isVisible(back.current!)) return;
+    scrollTo(0, 0);
+    back.current!.focus();
+  }, []);
   return (
     <section class="card key" aria-label="Selected key">
-      <a class="back" href={backLink}>
+      <a ref={back} class="back" href={backLink}>
         ← Back to the list
       </a>
-      {error !== null && <Problem text={error} />}
-      {view !== null && <Details view={view} />}
+      <h2>
+        <code>{decodeKey(keyBase64)}</code>
+      </h2>
+      {keyBase64.length > maxQueryLength ? (
+        <p class="trouble">
+          This key has {count(Math.floor((keyBase64.length * 3) / 4))} bytes, which is too long for
+          the URL of a request. Read its value with <code>npx mprpc-raft kv get</code>.
+        </p>
+      ) : (
+        <Details keyBase64={keyBase64} />
+      )}
     </section>
   );
 }
 
-function Details({ view }: { readonly view: KeyView }) {
-  const { revision, createRevision, version, valueBytes, ttlMs, lease, history } = view;
-  const older = history?.filter((one) => one.revision < revision);
+function Details({ keyBase64 }: { readonly keyBase64: string }) {
+  const { value: view, error } = usePolled<KeyView>(`api/key?key=${keyBase64}`, pollMs);
+  return (
+    <>
+      <RequestFailure error={error} hasData={view !== null} />
+      {view === null && error === null && <p class="quiet">Loading…</p>}
+      {view !== null && (
+        <div class={error === null ? "" : "stale"}>
+          <Current view={view} />
+          <History view={view} />
+        </div>
+      )}
+    </>
+  );
+}
+
+function Current({ view }: { readonly view: KeyView }) {
+  const { value, revision, createRevision, version, valueBytes, ttlMs, lease } = view;
+  if (value === null) return <p class="deleted">This key does not exist.</p>;
   const facts = {
     "Value size": bytes(valueBytes),
     Version: count(version),
@@ -38,9 +71,6 @@ function Details({ view }: { readonly view: KeyView }) {
   };
   return (
     <>
-      <h2>
-        <code>{view.key}</code>
-      </h2>
       <dl class="facts">
         {Object.entries(facts).map(([name, text]) => (
           <div key={name}>
@@ -49,7 +79,16 @@ function Details({ view }: { readonly view: KeyView }) {
           </div>
         ))}
       </dl>
-      <Value text={view.value} isTruncated={view.isTruncated} />
+      <Value text={value} isTruncated={view.isTruncated} />
+    </>
+  );
+}
+
+function History({ view }: { readonly view: KeyView }) {
+  const { history } = view;
+  const older = history?.filter(({ revision }) => view.value === null || revision < view.revision);
+  return (
+    <>
       <h3>Previous values</h3>
       {older?.map((one) => (
         <Version key={one.revision} version={one} />
@@ -71,22 +110,29 @@ function Version({ version: { revision, value, isTruncated } }: { readonly versi
   return (
     <details>
       <summary>
-        <span class="quiet">Revision {count(revision)}</span> <code>{value.slice(0, 200)}</code>
+        <span class="quiet">Revision {count(revision)}</span>{" "}
+        {value === "" ? "(empty)" : <code>{showReturns(value.slice(0, 200))}</code>}
       </summary>
       <Value text={value} isTruncated={isTruncated} />
     </details>
   );
 }
 
+/** A browser does not display carriage returns. */
+function showReturns(text: string): string {
+  return text.replaceAll("\r", "\\x0d");
+}
+
 function Value({ text, isTruncated }: { readonly text: string; readonly isTruncated: boolean }) {
   const json = useMemo(() => formatJson(text), [text]);
   const [isRaw, setIsRaw] = useState(false);
+  if (text === "") return <p class="value quiet">The value is empty.</p>;
   return (
     <div class="value">
       {json !== null && (
         <button onClick={() => setIsRaw(!isRaw)}>{isRaw ? "Format JSON" : "Show raw"}</button>
       )}
-      <pre tabIndex={0}>{isRaw ? text : (json ?? text)}</pre>
+      <pre tabIndex={0}>{isRaw || json === null ? showReturns(text) : json}</pre>
       {isTruncated && <p class="quiet">The value is truncated.</p>}
     </div>
   );

@@ -1,6 +1,7 @@
 import { useEffect, useRef, useState } from "preact/hooks";
 import { linkTo } from "../route.js";
 import { encodeKey } from "./base64.js";
+import { focusList, stopAwaitingList } from "./place.js";
 
 const searchLink = "#keys?search";
 
@@ -31,7 +32,13 @@ export function Search({ shown }: { readonly shown: string }) {
   }, [shown]);
   const search = (typed: string): void => {
     setText(typed);
+    stopAwaitingList();
     location.replace(linkTo("keys", { prefix: encodeKey(typed) }));
+  };
+  const enterList = (event: KeyboardEvent): void => {
+    if (event.isComposing || !["ArrowDown", "Enter"].includes(event.key)) return;
+    event.preventDefault();
+    focusList();
   };
   return (
     <input
@@ -43,6 +50,7 @@ export function Search({ shown }: { readonly shown: string }) {
       autoComplete="off"
       autoCapitalize="off"
       spellcheck={false}
+      onKeyDown={enterList}
       onInput={({ currentTarget }) => search(currentTarget.value)}
     />
   );
