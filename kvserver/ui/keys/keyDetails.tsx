@@ -4,7 +4,7 @@ import { usePolled } from "../api.js";
 import { bytes, count, span } from "../format.js";
 import { decodeKey, maxQueryLength } from "./base64.js";
 import { formatJson } from "./json.js";
-import { isVisible } from "./place.js";
+import { isFocusLost, isVisible } from "./place.js";
 import { RequestFailure } from "./requestFailure.js";
 
 const pollMs = 2000;
@@ -23,7 +23,7 @@ export function KeyDetails({ keyBase64, backLink }: KeyDetailsProps) {
     back.current!.focus();
   }, []);
   return (
-    <section class="card key" aria-label="Selected key">
+    <section class="card key" aria-label="Selected key" tabIndex={-1}>
       <a ref={back} class="back" href={backLink}>
         ← Back to the list
       </a>
@@ -44,6 +44,11 @@ export function KeyDetails({ keyBase64, backLink }: KeyDetailsProps) {
 
 function Details({ keyBase64 }: { readonly keyBase64: string }) {
   const { value: view, error } = usePolled<KeyView>(`api/key?key=${keyBase64}`, pollMs);
+  useLayoutEffect(() => {
+    // An update may have removed the focused value.
+    if (isFocusLost(".value, details"))
+      document.querySelector<HTMLElement>(".key")!.focus({ preventScroll: true });
+  }, [view]);
   return (
     <>
       <RequestFailure error={error} hasData={view !== null} />

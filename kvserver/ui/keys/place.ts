@@ -31,9 +31,9 @@ export function isVisible(element: Element): boolean {
   return element.getClientRects().length > 0;
 }
 
-/** Whether the focused element has been removed or hidden. */
-export function isFocusLost(): boolean {
-  if (lastFocused === null || isVisible(lastFocused)) return false;
+/** Whether the focused element, which must be within `selector`, has been removed or hidden. */
+export function isFocusLost(selector = "*"): boolean {
+  if (!lastFocused?.closest(selector) || isVisible(lastFocused)) return false;
   return [document.body, lastFocused].includes(document.activeElement!);
 }
 
@@ -61,7 +61,7 @@ export function savePlace({ target }: Event): void {
 }
 
 /** Makes the rows of `list` one tab stop, with arrow keys. Returns the list's event handlers. */
-export function usePlace(list: RefObject<HTMLElement>, selected: string | null) {
+export function usePlace(list: RefObject<HTMLElement | null>, selected: string | null) {
   const current = useRef<{ row: HTMLElement; index: number } | null>(null);
   const setCurrent = (row: HTMLElement): void => {
     if (current.current) current.current.row.tabIndex = -1;
@@ -92,14 +92,18 @@ export function usePlace(list: RefObject<HTMLElement>, selected: string | null) 
     if (isListAwaited || isFocusLost()) current.current!.row.focus({ preventScroll: true });
   });
 
-  const onKeyDown = (event: KeyboardEvent): void => {
-    const step = rowSteps[event.key];
-    if (step === undefined || event.altKey || event.ctrlKey || event.metaKey) return;
-    event.preventDefault();
-    const rows = getRows();
-    const index = rows.indexOf(event.target as HTMLElement) + step;
-    if (index < 0 && step === -1) document.querySelector<HTMLElement>(".tree input")!.focus();
-    else rows[Math.max(0, Math.min(index, rows.length - 1))]!.focus();
+  return {
+    onKeyDown: moveFocus,
+    onFocusIn: ({ target }: Event) => setCurrent(target as HTMLElement),
   };
-  return { onKeyDown, onFocusIn: ({ target }: Event) => setCurrent(target as HTMLElement) };
+}
+
+function moveFocus(event: KeyboardEvent): void {
+  const step = rowSteps[event.key];
+  if (step === undefined || event.altKey || event.ctrlKey || event.metaKey) return;
+  event.preventDefault();
+  const rows = getRows();
+  const index = rows.indexOf(event.target as HTMLElement) + step;
+  if (index < 0 && step === -1) document.querySelector<HTMLElement>(".tree input")!.focus();
+  else rows[Math.max(0, Math.min(index, rows.length - 1))]!.focus();
 }

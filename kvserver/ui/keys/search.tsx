@@ -35,11 +35,6 @@ export function Search({ shown }: { readonly shown: string }) {
     stopAwaitingList();
     location.replace(linkTo("keys", { prefix: encodeKey(typed) }));
   };
-  const enterList = (event: KeyboardEvent): void => {
-    if (event.isComposing || !["ArrowDown", "Enter"].includes(event.key)) return;
-    event.preventDefault();
-    focusList();
-  };
   return (
     <input
       ref={field}
@@ -54,4 +49,10 @@ export function Search({ shown }: { readonly shown: string }) {
       onInput={({ currentTarget }) => search(currentTarget.value)}
     />
   );
+}
+
+function enterList(event: KeyboardEvent): void {
+  if (event.isComposing || !["ArrowDown", "Enter"].includes(event.key)) return;
+  event.preventDefault();
+  focusList();
 }

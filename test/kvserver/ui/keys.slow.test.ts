@@ -116,6 +116,18 @@ describe.skipIf(chromiumPath === null)("the key browser", () => {
     expect(await page.evaluate("document.documentElement.scrollWidth")).toBe(320);
   });
 
+  test("keeps the focus when the focused value and row are deleted", async () => {
+    const clerk = cluster.clerk();
+    for (const key of ["brief/a", "brief/b"]) await clerk.put(key, "value");
+    const page = await open("brief/", "brief/a");
+    await page.locator("pre").focus();
+    await clerk.delete("brief/a");
+    await page.locator(".key:focus").waitFor();
+    await press(page, "Shift+Tab");
+    await page.locator(".rows li:only-child a:focus").waitFor();
+    expect(await page.locator(".rows a:focus code").textContent()).toBe("b");
+  });
+
   test("finds each key by its displayed name", async () => {
     const page = await open("odd/");
     await getRow(page, "C\\x64\\app").waitFor();
@@ -138,6 +150,7 @@ describe.skipIf(chromiumPath === null)("the key browser", () => {
     await page.reload();
     await page.getByText("This key has 20,009 bytes").waitFor();
     await getRow(page, "k301").waitFor();
+    expect(await page.locator(".key h2").textContent()).toBe(`many/k300${long}`);
     await page.getByRole("searchbox").fill(long);
     await page.getByText("too long for the URL of a request. Search").waitFor();
   });
@@ -151,6 +164,7 @@ describe.skipIf(chromiumPath === null)("the key browser", () => {
     await page.getByRole("searchbox").fill("odd/");
     await page.locator(".tree").getByText("not responding").waitFor();
     await page.locator(".rows").waitFor({ state: "detached" });
+    expect(await page.getByRole("searchbox").inputValue()).toBe("odd/");
   });
 
   test("names a deleted key and shows its history, with empty values and JSON with CRLF", async () => {
