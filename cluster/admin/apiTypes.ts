@@ -50,6 +50,8 @@ export interface Link {
 export interface NodeView {
   id: number;
   addresses: string[];
+  /** Where the node's admin UI listened when it last responded. Null if that is unknown, or if the port is closed. */
+  adminUrl: string | null;
   role: "leader" | "follower" | "learner" | "leaving";
   isSelf: boolean;
   /** Whether the node has responded to the leader within the last election timeout. */
@@ -86,6 +88,9 @@ export interface Overview {
   clusterName: string;
   /** The name of the custom state machine, or null for the key-value store. */
   stateMachine: string | null;
+  isEmbedded: boolean;
+  /** True if the data needs a login link, and the request had no valid token. Only the event stream sets it. */
+  needsLink?: boolean;
   leader: number | null;
   term: number;
   /** True if the user may see only the brief status. Sizes, counts and latencies are then unknown. */

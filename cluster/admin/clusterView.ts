@@ -7,7 +7,13 @@ import { redactStatus } from "../status/maintenanceService.js";
 import type { Latency, Point, Stage, StageName } from "./apiTypes.js";
 import { diagnose, type Verdict } from "./diagnosis/diagnosis.js";
 import { FindingLog } from "./findingLog.js";
-import { findLeader, observe, type Observation, type ObserverConfig } from "./observer.js";
+import {
+  findLeader,
+  observe,
+  withCurrentLeader,
+  type Observation,
+  type ObserverConfig,
+} from "./observer.js";
 import { Timeline } from "./timeline.js";
 import { Trends } from "./trends.js";
 
@@ -23,6 +29,8 @@ export interface ClusterViewConfig {
 const periodMs = 5_000;
 /** Polling interval while the admin UI is open or a finding is critical. */
 const livePeriodMs = 1_000;
+/** How often an open admin UI learns of a new leader while a poll waits for a silent node. */
+const leaderCheckMs = 250;
 /** Polling interval without an admin port. */
 const idlePeriodMs = 30_000;
 const maxPoints = (15 * 60_000) / periodMs;
@@ -36,6 +44,8 @@ export class ClusterView {
   readonly trends = new Trends();
   /** Samples of the last 15 minutes, oldest first. */
   readonly points: Point[] = [];
+  /** The last `NodeLoad.adminUrl` of each member. A node that is cut off needs those of its peers most. */
+  readonly adminUrls = new Map<number, string>();
   readonly #listeners = new Set<() => void>();
   readonly #findingLog: FindingLog;
   #latest: Observation = { atMs: 0, nodes: [] };
@@ -101,7 +111,9 @@ export class ClusterView {
       if (++this.#idleTicks % (idlePeriodMs / periodMs) === 0) await this.#poll();
       return this.#scheduleTick(periodMs);
     }
-    const verdict = await this.#poll();
+    const polling = this.#poll();
+    this.#followElection(polling);
+    const verdict = await polling;
     if (verdict === undefined) return;
     this.timeline.compare(this.#latest, this.config.replica.raft.committedMembers, verdict);
     this.trends.record(this.#latest);
@@ -111,12 +123,28 @@ export class ClusterView {
     this.#scheduleTick(isUrgent ? livePeriodMs : periodMs);
   }
 
+  /** Tells the listeners of a new leader, for as long as `polling` is in progress. */
+  #followElection(polling: Promise<unknown>): void {
+    const check = async (): Promise<void> => {
+      if (this.#polling !== polling || this.#listeners.size === 0) return;
+      const current = await withCurrentLeader(this.config.replica, this.#latest);
+      if (this.#polling !== polling) return;
+      this.#followElection(polling);
+      if (current === this.#latest) return;
+      this.#latest = current;
+      for (const listener of this.#listeners) listener();
+    };
+    if (this.#listeners.size > 0) setTimeout(() => void check(), leaderCheckMs).unref();
+  }
+
   /** Concurrent calls share one poll. Resolves to undefined if the node has stopped, which makes its peers look silent. */
   #poll(): Promise<Verdict | undefined> {
     return (this.#polling ??= observe(this.config.replica).then((latest) => {
       this.#polling = undefined;
       if (this.#isStopped) return undefined;
       this.#latest = latest;
+      for (const { id, status } of latest.nodes)
+        if (status?.load) this.adminUrls.set(id, status.load.adminUrl);
       this.#polledMs = performance.now();
       const verdict = this.verdict("full");
       this.#findingLog.record(verdict.findings, this.#polledMs);

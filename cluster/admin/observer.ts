@@ -1,7 +1,16 @@
 import { getErrorMessage } from "../../lib/errors.js";
 import { dateNow } from "../../lib/timers.js";
-import { measureClock, toStatus, withDefaults, type NodeStatus } from "../../proto/nodeStatus.js";
+import { MaintenanceMethods } from "../../proto/index.js";
+import { probeTimeoutMs } from "../../proto/limits.js";
+import {
+  measureClock,
+  toStatus,
+  withDefaults,
+  type NodeStatus,
+  type ServerStatus,
+} from "../../proto/nodeStatus.js";
 import { getReason } from "../../rpc/status.js";
+import { callUnary } from "../../rpc/stub.js";
 import type { ReplicaServer } from "../replicaServer.js";
 import { probeLinks, requestStatus } from "../status/probeLinks.js";
 import { Reachability } from "./diagnosis/reachability.js";
@@ -37,7 +46,37 @@ export async function observe(config: ObserverConfig): Promise<Observation> {
     const via = direct.find(({ id }) => reachability.reaches(id, node.id) === true);
     return via === undefined ? node : fetchStatus(config, node.id, node.address, via.id);
   });
-  return { nodes: await Promise.all(nodes), atMs: dateNow() };
+  return withCurrentLeader(config, { nodes: await Promise.all(nodes), atMs: dateNow() });
+}
+
+/**
+ * A poll waits seconds for a silent node, so an election can end after the others have responded. If this node knows a
+ * newer leader than `observation` does, returns a copy with that leader's current status.
+ */
+export async function withCurrentLeader(
+  config: ObserverConfig,
+  observation: Observation,
+): Promise<Observation> {
+  const { leaderId, term } = withDefaults(config.status);
+  const old = observation.nodes.find(({ id }) => id === leaderId);
+  const hasNewerLeader = term > (findLeader(observation.nodes)?.status?.term ?? 0);
+  if (!old?.status || !hasNewerLeader) return observation;
+  const status = await fetchStatusWithoutProbes(config, old.id);
+  if (status?.role !== "leader") return observation;
+  const leader = { ...old, status: { ...status, links: old.status.links } };
+  return { ...observation, nodes: observation.nodes.map((node) => (node === old ? leader : node)) };
+}
+
+/** Returns null if the node does not respond. */
+async function fetchStatusWithoutProbes(
+  config: ObserverConfig,
+  id: number,
+): Promise<ServerStatus | null> {
+  if (id === config.raft.id) return withDefaults(config.status);
+  const channel = config.raft.channelTo(id);
+  if (channel === undefined) return null;
+  const options = { timeoutMs: probeTimeoutMs };
+  return callUnary(channel, MaintenanceMethods.Status, {}, options).then(toStatus, () => null);
 }
 
 async function fetchStatus(

@@ -6,6 +6,8 @@ import { getFindingKey } from "./findingLog.js";
 import { findLeader, type Observation } from "./observer.js";
 
 const maxEvents = 500;
+/** The nodes of a cluster start, and elect their first leader, within this time. */
+const maxStartupMs = 60_000;
 const roleChanges = {
   voter: "was promoted to voter",
   learner: "became a learner",
@@ -16,6 +18,7 @@ const roleChanges = {
 export class Timeline {
   /** Recorded events, newest first. */
   readonly events: (TimelineEvent & { key: string })[] = [];
+  #firstMs: number | undefined;
   #term = 0;
   #leader: number | undefined;
   #members: Members | null = null;
@@ -45,6 +48,9 @@ export class Timeline {
     }
     this.#compareLeader(nodes, atMs);
     this.#compareMembers(members, atMs);
+    // Waiting for the other nodes and for the first election is no incident, unless it lasts.
+    this.#firstMs ??= atMs;
+    if (this.#leader === undefined && atMs - this.#firstMs < maxStartupMs) return;
     this.#compareFindings(new Map(findings.map((it) => [getFindingKey(it), it.what])), atMs);
   }
 

@@ -1,23 +1,13 @@
 /** Hooks for the admin API. All paths are relative, so the UI also works behind a proxy with a path prefix. */
 
+import { createContext } from "preact";
 import { useEffect, useState } from "preact/hooks";
 import type { Overview } from "../../cluster/admin/apiTypes.js";
+import { dropToken, getToken, useLogin } from "./login.js";
 
 /** The event stream or a request is considered dead after this long without a message. */
 const maxSilenceMs = 10_000;
 const reconnectPauseMs = 2000;
-
-/** A login link ends in `#token=...`. Unlike a cookie, session storage is not shared with the host's other ports. */
-function acceptLoginLink(): void {
-  const [, token] = /^#token=([\w.]+)$/.exec(location.hash) ?? [];
-  if (token === undefined) return;
-  sessionStorage.setItem("token", token);
-  location.replace(location.pathname);
-}
-
-acceptLoginLink();
-addEventListener("hashchange", acceptLoginLink);
-let loginToken = sessionStorage.getItem("token");
 
 export interface Live {
   /** Why the node rejects the stream, if it does. */
@@ -29,10 +19,14 @@ export interface Live {
   readonly isLive: boolean;
 }
 
+export const LiveContext = createContext<Live>({ overview: null, receivedMs: 0, isLive: true });
+
 /** Subscribes to the node's overview stream, and reconnects automatically. */
 export function useLive(): Live {
   const [live, setLive] = useState<Live>({ overview: null, receivedMs: Date.now(), isLive: true });
+  const { token } = useLogin();
   useEffect(() => {
+    const stopped = new AbortController();
     let source: EventSource;
     let timer = 0;
     const scheduleReconnect = (ms: number): void => {
@@ -44,29 +38,37 @@ export function useLive(): Live {
       }, ms);
     };
     const markStale = (): void => setLive((last) => ({ ...last, isLive: false }));
+    // An EventSource does not expose the error response, so make an ordinary request to learn why it failed.
+    const explainFailure = async (): Promise<void> => {
+      const signal = AbortSignal.any([stopped.signal, AbortSignal.timeout(reconnectPauseMs)]);
+      const result = await fetchResult("api/overview", signal);
+      // The end of a login is no failure of the node. The stream starts again without the token.
+      if (stopped.signal.aborted || getToken() !== token) return;
+      setLive((last) => ({ ...last, isLive: false, rejection: result?.error ?? null }));
+      scheduleReconnect(reconnectPauseMs);
+    };
     const connect = (): void => {
-      source = new EventSource(loginToken ? `api/events?access_token=${loginToken}` : "api/events");
+      source = new EventSource(token ? `api/events?access_token=${token}` : "api/events");
       scheduleReconnect(maxSilenceMs);
       source.addEventListener("message", ({ data }: MessageEvent<string>) => {
         scheduleReconnect(maxSilenceMs);
-        setLive({ overview: JSON.parse(data) as Overview, receivedMs: Date.now(), isLive: true });
+        const overview = JSON.parse(data) as Overview;
+        setLive({ overview, receivedMs: Date.now(), isLive: true });
+        if (token !== null && overview.needsLink) dropToken(token);
       });
       source.addEventListener("error", () => {
-        scheduleReconnect(reconnectPauseMs);
-        markStale();
-        // An EventSource does not expose the error response, so make an ordinary request to learn why it failed.
-        if (source.readyState === EventSource.CLOSED)
-          void fetchResult("api/overview", AbortSignal.timeout(reconnectPauseMs)).then((result) =>
-            setLive((last) => ({ ...last, rejection: result?.error ?? null })),
-          );
+        clearTimeout(timer);
+        source.close();
+        void explainFailure();
       });
     };
     connect();
     return () => {
       clearTimeout(timer);
       source.close();
+      stopped.abort();
     };
-  }, []);
+  }, [token]);
   return live;
 }
 
@@ -79,6 +81,7 @@ export interface PollResult<T> {
 /** Polls `path`. The previous response is kept while a request is in flight. */
 export function usePolled<T>(path: string, everyMs: number): PollResult<T> {
   const [result, setResult] = useState<PollResult<T>>({ value: null, error: null });
+  const { token } = useLogin();
   useEffect(() => {
     const stopped = new AbortController();
     let timer = 0;
@@ -93,7 +96,7 @@ export function usePolled<T>(path: string, everyMs: number): PollResult<T> {
       stopped.abort();
       clearTimeout(timer);
     };
-  }, [path, everyMs]);
+  }, [path, everyMs, token]);
   return result;
 }
 
@@ -102,20 +105,28 @@ export async function fetchResult<T>(
   path: string,
   signal: AbortSignal,
 ): Promise<PollResult<T> | null> {
+  const token = getToken();
   try {
     const response = await fetch(path, {
-      headers: loginToken ? { authorization: `Bearer ${loginToken}` } : {},
+      headers: token ? { authorization: `Bearer ${token}` } : {},
       signal: AbortSignal.any([signal, AbortSignal.timeout(maxSilenceMs)]),
     });
+    if (response.ok) return { value: (await response.json()) as T, error: null };
+    const { status, headers } = response;
+    // A proxy responds in place of a node that is down.
+    const isPage = headers.get("content-type")?.startsWith("text/html");
+    if (status === 502 || status === 504 || (status === 503 && isPage)) return null;
+    const error =
+      (await response.text()).trim() || `The request failed with HTTP status ${status}.`;
     // The node asks for a password, so an administrator exists. The token would take the password's place in the header.
-    if (response.headers.has("www-authenticate")) {
-      loginToken = null;
-      sessionStorage.removeItem("token");
-    }
-    return response.ok
-      ? { value: (await response.json()) as T, error: null }
-      : { value: null, error: (await response.text()).trim() };
+    if (token !== null && headers.has("www-authenticate")) dropToken(token, { isSilent: true });
+    else if (token !== null && [401, 403].includes(status) && asksForLink(error)) dropToken(token);
+    return { value: null, error };
   } catch {
     return null;
   }
+}
+
+export function asksForLink(error: string): boolean {
+  return error.endsWith('"npx mprpc-raft admin link" prints');
 }

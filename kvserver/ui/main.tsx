@@ -1,13 +1,14 @@
 import { render } from "preact";
 import { useEffect } from "preact/hooks";
 import type { Overview } from "../../cluster/admin/apiTypes.js";
-import { type Live, useLive } from "./api.js";
+import { type Live, LiveContext, useLive } from "./api.js";
 import { Health } from "./health/health.js";
 import { Icon, iconPaths, severityNames } from "./icon.js";
 import { Jobs } from "./jobs/jobs.js";
 import { Keys } from "./keys/keys.js";
 import { useSearchKey } from "./keys/search.js";
 import { Locks } from "./locks/locks.js";
+import { Disconnected, findLagCause, Lagging, LoginNotice } from "./notices.js";
 import { Problem } from "./problem.js";
 import { useRoute } from "./route.js";
 
@@ -33,8 +34,11 @@ function App() {
   const tabs = stateMachine === null ? views : views.slice(0, 1);
   const view = isCustom ? "" : route.view;
   useSearchKey();
+  const showsStore = views.some(({ name }) => name !== "" && name === view);
+  const lagCause = showsStore && overview !== null ? findLagCause(overview) : null;
+  const isStale = !live.isLive || lagCause !== null;
   return (
-    <>
+    <LiveContext.Provider value={live}>
       <header>
         <div class="identity">
           <Icon name="logo" />
@@ -59,19 +63,30 @@ function App() {
         </span>
       </header>
       <main>
+        <LoginNotice hasAdvice={!showsStore && !live.rejection} />
         {live.rejection ? (
           <Problem text={live.rejection} />
-        ) : view === "keys" ? (
-          <Keys parameters={route.parameters} />
-        ) : view === "jobs" ? (
-          <Jobs />
-        ) : view === "locks" ? (
-          <Locks />
         ) : (
-          <Health live={live} />
+          <>
+            {!live.isLive && <Disconnected live={live} />}
+            {live.isLive && overview && lagCause && (
+              <Lagging cause={lagCause} overview={overview} />
+            )}
+            <div class={isStale ? "stale" : ""}>
+              {view === "keys" ? (
+                <Keys parameters={route.parameters} />
+              ) : view === "jobs" ? (
+                <Jobs isStale={isStale} />
+              ) : view === "locks" ? (
+                <Locks isStale={isStale} />
+              ) : (
+                <Health live={live} />
+              )}
+            </div>
+          </>
         )}
       </main>
-    </>
+    </LiveContext.Provider>
   );
 }
 
@@ -79,7 +94,9 @@ function getClusterName({ clusterName, clusterId }: Overview): string {
   return clusterName || (clusterId === "" ? "unnamed cluster" : `cluster ${clusterId.slice(0, 8)}`);
 }
 
-function getTrouble({ overview, isLive }: Live): Trouble {
+function getTrouble({ overview, isLive, rejection }: Live): Trouble {
+  // A node that asks for a login has not failed.
+  if (rejection) return null;
   if (!isLive) return "critical";
   if (overview === null) return null;
   const { isBrief, leader, verdict } = overview;

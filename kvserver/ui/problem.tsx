@@ -1,13 +1,26 @@
+import { asksForLink } from "./api.js";
+import { Command } from "./command.js";
+import { isLoopbackName } from "./otherNodes.js";
+
 /** Shows why a request has failed. A missing login is no fault, so it gets instructions instead. */
 export function Problem({ text }: { readonly text: string }) {
-  const command = "npx mprpc-raft admin link";
-  if (!text.includes(command)) return <p class="trouble">{text}</p>;
+  return asksForLink(text) ? <LoginAdvice /> : <p class="trouble">{text}</p>;
+}
+
+export function LoginAdvice() {
+  const { protocol, hostname, origin, pathname } = location;
+  // The command refuses any other URL.
+  if (protocol === "http:" && isLoopbackName(hostname) && /^[\w./-]+$/.test(pathname))
+    return (
+      <p>
+        To log in, open the link that this command prints:
+        <Command text={`npx mprpc-raft admin link ${origin}${pathname}`} />
+      </p>
+    );
   return (
     <p>
-      To log in, run <code>{`${command} http://${location.host}${location.pathname}`}</code> and
-      open the link that it prints. If the cluster has a secret, put it in <code>KV_SECRET</code>.
-      Otherwise, add <code>-f</code> with the config file, or with the <code>dataDir</code> of an
-      embedded node.
+      To log in, run this command, and append the link's <code>#token=…</code> to this page's URL:
+      <Command text="npx mprpc-raft admin link" />
     </p>
   );
 }

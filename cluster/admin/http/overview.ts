@@ -31,6 +31,7 @@ export function buildOverview(
     clusterId: raft.committedMembers.clusterId ?? "",
     clusterName: view.config.clusterName,
     stateMachine: getStateMachineName(view.config.replica.status.application ?? ""),
+    isEmbedded: view.config.replica.status.embedded === true,
     leader: leader?.id ?? null,
     term: raft.term,
     isBrief,
@@ -40,6 +41,7 @@ export function buildOverview(
     findings: [...findings],
     nodes: raft.members.members.map((member) => ({
       ...toNodeView(member, latest, leader, raft.id),
+      adminUrl: (!isBrief && view.adminUrls.get(member.id)) || null,
       links: reachability.getLinks(member.id),
     })),
     rates: {
@@ -74,7 +76,7 @@ function toNodeView(
   { nodes, atMs }: Observation,
   leader: NodeStatus | undefined,
   me: number,
-): Omit<NodeView, "links"> {
+): Omit<NodeView, "links" | "adminUrl"> {
   const status = nodes.find((node) => node.id === id)?.status ?? null;
   const load = status?.load ?? null;
   const peer = leader?.status?.peers.find(({ nodeId }) => nodeId === id);

@@ -61,21 +61,27 @@ const maxNameBytes = KiB;
 const maxRecordBytes = 64 * KiB;
 const maxErrorLength = 8 * KiB;
 const maxFieldLength = 200;
+const messageBytesShown = 500;
 /** No further queue or schedule is read after this much work. One unit is the cost of counting one key. */
 const maxWork = 2_000_000;
 const workPer = { request: 1_000, entry: 32, byte: 1 / 4 };
+const plainWord = /^[\w./:][\w./:@+-]*$/;
 
 // A namespace is an arbitrary prefix, so it can only be recognized by what follows it.
 const queuePattern = new RegExp(`${queuesPrefix}([^/]+)/(?=${Object.values(prefixes).join("|")})`);
 const schedulePattern = new RegExp(`${cronPrefix}([^/]+)$`);
 
-/** @param readable the keys that the user may read. The result does not depend on any other key. */
+/**
+ * @param readable the keys that the user may read. The result does not depend on any other key.
+ * @param maxMessageBytes no further message of a dead letter is read after this many bytes.
+ */
 export async function readJobOverview(
   readRanges: ReadRanges,
   nowMs: number,
   readable = new KeyRanges([reservedRange]),
+  maxMessageBytes = 0,
 ): Promise<JobOverview> {
-  const scan = new JobScan(readRanges, nowMs, readable);
+  const scan = new JobScan(readRanges, nowMs, readable, maxMessageBytes);
   for (const range of readable.intersect(reservedRange)) await scan.addRange(range);
   return scan.overview;
 }
@@ -86,8 +92,10 @@ class JobScan {
   readonly #readable: KeyRanges;
   #work = 0;
   #deadLetterCount = 0;
+  #messageBytesLeft: number;
 
-  constructor(readRanges: ReadRanges, nowMs: number, readable: KeyRanges) {
+  constructor(readRanges: ReadRanges, nowMs: number, readable: KeyRanges, maxMessageBytes: number) {
+    this.#messageBytesLeft = maxMessageBytes;
     this.#readRanges = readRanges;
     this.#readable = readable;
     const showsAll = readable.includes(reservedRange);
@@ -185,8 +193,24 @@ class JobScan {
       id: escapeControls(getId(position)),
       failedMs: getTime(position),
       ...(await this.#readRecord(queue, position)),
+      message: await this.#readMessage(queue, position),
       retryCommand: formatCommand("retry", queue, getId(position)),
     };
+  }
+
+  /** Messages have a limit of their own, so that large ones don't displace queues from the overview. */
+  async #readMessage(queue: Found, position: string): Promise<string | null> {
+    if (this.#messageBytesLeft <= 0) return null;
+    await yieldToEventLoop();
+    const [stored] = await this.#readRanges([
+      createRead(join(queue.key, getKeys(position).message)),
+    ]);
+    const value = stored!.entries[0]?.value;
+    if (value === undefined) return null;
+    this.#messageBytesLeft -= value.length;
+    // Streaming omits a character that the limit has cut in two.
+    const start = new TextDecoder().decode(value.subarray(0, messageBytesShown), { stream: true });
+    return escapeControls(start) + (value.length > messageBytesShown ? "…" : "");
   }
 
   async #readSchedule(schedule: Found): Promise<ScheduleView> {
@@ -273,17 +297,26 @@ function toNumber(value: unknown): number | null {
   return Number.isFinite(value) ? (value as number) : null;
 }
 
-/** Returns null unless all arguments are plain words, because no quoting is safe in every shell. */
+/** Returns null if an operand can't be quoted. The command lacks `-f`, which depends on where it is run. */
 function formatCommand(
   action: string,
   { namespace, name }: Found,
   ...ids: string[]
 ): string | null {
-  const [prefix, operands] = [namespace.toString(), [name.toString(), ...ids]];
-  // A word must not start with a dash: a job with the ID "--all" would select all jobs.
-  if (![...(prefix ? [prefix] : []), ...operands].every((word) => /^[\w./:][\w./:-]*$/.test(word)))
-    return null;
-  // The command accepts a prefix without a separator only as bytes.
-  const value = /[a-z\d]$/i.test(prefix) ? `hex:${namespace.toString("hex")}` : prefix;
-  return `npx mprpc-raft queue ${action} ${value && `--namespace ${value} `}${operands.join(" ")}`;
+  const operands = [name.toString(), ...ids].map(quoteForAnyShell);
+  if (operands.includes(null)) return null;
+  // The command accepts a prefix without a separator only as bytes, which also need no quoting.
+  const prefix = namespace.toString();
+  const isText = plainWord.test(prefix) && /[./:-]$/.test(prefix);
+  const flag = prefix && `--namespace ${isText ? prefix : `hex:${namespace.toString("hex")}`} `;
+  return `npx mprpc-raft queue ${action} ${flag}${operands.join(" ")}`;
+}
+
+/**
+ * The reader's shell is unknown, so this returns null for a character that any common shell may act on within single
+ * quotes. No word may start with a dash: a job with the ID "--all" would select all jobs.
+ */
+function quoteForAnyShell(text: string): string | null {
+  if (plainWord.test(text)) return text;
+  return /^[\p{L}\p{N} _./:@+=,#-]+$/u.test(text) && !/(^| )-/.test(text) ? `'${text}'` : null;
 }

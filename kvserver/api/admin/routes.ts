@@ -36,7 +36,8 @@ async function listJobs({ store }: FrontEndParts, { user, controller }: StoreCal
     const results = await readRanges(store, controller, reads);
     return results.map((result) => ({ ...result, entries: decodeEntries(result.chunks) }));
   };
-  return readJobOverview(read, dateNow(), user.read);
+  const maxMessageBytes = 4 * 1024 ** 2;
+  return readJobOverview(read, dateNow(), user.read, maxMessageBytes);
 }
 
 function getBytes(query: URLSearchParams, name: string): Buffer {

@@ -144,7 +144,7 @@ export interface QueueView
   delayedError: string | null;
   /** The latest few, newest first. */
   deadLetters: DeadLetterView[];
-  /** Lists all dead letters. A command is null if one of its arguments would need quoting. */
+  /** Lists all dead letters. A command is null if one of its arguments has no quoting that is safe in every shell. */
   listCommand: string | null;
 }
 
@@ -153,6 +153,8 @@ export interface DeadLetterView {
   failedMs: number;
   attempts: number | null;
   error: string | null;
+  /** The start of the message. Null if it is missing, or was omitted to limit the load. */
+  message: string | null;
   retryCommand: string | null;
 }
 

@@ -1,12 +1,13 @@
 import type { Forecasts, Overview, TimelineResponse } from "../../../cluster/admin/apiTypes.js";
 import { type Live, usePolled } from "../api.js";
 import { Card } from "../card.js";
+import { WithCommands } from "../command.js";
 import { clockTime, span } from "../format.js";
 import { Connectivity } from "./connectivity.js";
 import { Load } from "./load.js";
 import { Nodes } from "./nodes.js";
 import { Usage } from "./usage.js";
-import { Verdict, WithCommands } from "./verdict.js";
+import { Verdict } from "./verdict.js";
 
 /** Polling interval for data that rarely changes. */
 const slowPollMs = 5000;
@@ -24,7 +25,7 @@ export function Health({ live }: { readonly live: Live }) {
     <>
       <Verdict live={live} />
       {overview !== null && (
-        <div class={live.isLive ? "" : "stale"}>
+        <div>
           <div class="row">
             <Nodes overview={overview} />
             {!overview.isBrief && overview.nodes.length > 1 && (

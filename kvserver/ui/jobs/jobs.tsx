@@ -7,6 +7,7 @@ import type {
 } from "../../api/admin/storeApiTypes.js";
 import { usePolled } from "../api.js";
 import { Card } from "../card.js";
+import { Command } from "../command.js";
 import { count, counted, span } from "../format.js";
 import { Problem } from "../problem.js";
 import { Table } from "../table.js";
@@ -15,7 +16,7 @@ const pollMs = 5000;
 /** Allows for the time that it takes to start a tick, and for clock skew. */
 const overdueAfterMs = 10_000;
 
-export function Jobs() {
+export function Jobs({ isStale }: { readonly isStale: boolean }) {
   const { value, error } = usePolled<JobOverview>("api/jobs", pollMs);
   if (value === null)
     return error === null ? <p class="quiet">Loading…</p> : <Problem text={error} />;
@@ -23,7 +24,7 @@ export function Jobs() {
   const isComplete = showsAll && !isTruncated;
   return (
     <div class="stack jobs">
-      {error !== null && <p class="trouble">{error} The data below is stale.</p>}
+      {error !== null && !isStale && <p class="trouble">{error} The data below is stale.</p>}
       {!showsAll && <p class="quiet">Only the queues and schedules that you may read are shown.</p>}
       {isTruncated && <p class="trouble">The lists were truncated to limit the node's load.</p>}
       <Card title="Queues">
@@ -104,28 +105,59 @@ function DeadLetters({ queue, nowMs }: { readonly queue: QueueView; readonly now
   const { deadLetters, dead, listCommand } = queue;
   return (
     <Card title={`Dead letters of ${getTitle(queue)}`} note="newest first">
-      {deadLetters.map(({ id, failedMs, attempts, error, retryCommand }) => (
-        <Failure key={id} title={id} error={error ?? "(corrupt record)"}>
+      {deadLetters.map(({ id, failedMs, attempts, error, message, retryCommand }) => (
+        <Failure key={id} title={id} error={error ?? "(corrupt record)"} message={message}>
           It failed {span(nowMs - failedMs)} ago, in attempt {count(attempts)}. To retry it:
-          <code class="command">{retryCommand ?? "await queue.retry(id)"}</code>
+          <QueueCommand text={retryCommand} queue={queue} action="retry" operands="QUEUE ID" />
         </Failure>
       ))}
       {dead > deadLetters.length && (
         <p class="quiet">
           Showing {deadLetters.length} of {count(dead)}. To list all:
-          <code class="command">{listCommand ?? 'queue.jobs("dead")'}</code>
+          <QueueCommand text={listCommand} queue={queue} action="dead" operands="QUEUE" />
         </p>
       )}
     </Card>
   );
 }
 
+interface QueueCommandProps {
+  /** Null if the node could not quote the operands. */
+  readonly text: string | null;
+  readonly queue: JobName;
+  readonly action: string;
+  /** The placeholders to show in that case. */
+  readonly operands: string;
+}
+
+function QueueCommand({ text, queue, action, operands }: QueueCommandProps) {
+  if (text !== null) return <Command text={text} />;
+  const flag = queue.namespace === "" ? "" : "--namespace PREFIX ";
+  return (
+    <>
+      <Command text={`npx mprpc-raft queue ${action} ${flag}-- ${operands}`} />
+      <small class="line">
+        Fill in the words in capitals, quoted for your shell: they have characters that shells treat
+        differently.
+      </small>
+    </>
+  );
+}
+
+interface FailureProps {
+  readonly title: string;
+  readonly error: string;
+  /** The start of a dead letter's message. */
+  readonly message?: string | null;
+}
+
 /** Shows the first line of an error, and expands to its stack. */
-function Failure({ title, error, children }: RenderableProps<{ title: string; error: string }>) {
+function Failure({ title, error, message, children }: RenderableProps<FailureProps>) {
   return (
     <details>
       <summary>
-        {title}: <span class="trouble">{error.split("\n", 1)}</span>
+        <span class="failed">{title}</span>: <span class="trouble">{error.split("\n", 1)}</span>
+        {message && <code class="message">{message}</code>}
       </summary>
       <div class="value">
         <pre tabIndex={0}>{error}</pre>

@@ -12,7 +12,7 @@ import { Table } from "../table.js";
 
 const pollMs = 2000;
 
-export function Locks() {
+export function Locks({ isStale }: { readonly isStale: boolean }) {
   const { value, error } = usePolled<LeaseList>("api/leases", pollMs);
   if (value === null)
     return error === null ? <p class="quiet">Loading…</p> : <Problem text={error} />;
@@ -32,9 +32,12 @@ export function Locks() {
   const hasOwners = showsAll && leases.some(({ owner }) => owner !== "");
   const ownerColumn = hasOwners ? ["User"] : [];
   const getOwnerCell = ({ owner }: LeaseView) => (hasOwners ? [owner || "–"] : []);
+  // Only the leader expires leases, so a node without one can't tell how long they have left.
+  const formatTimeLeft = ({ leftMs }: LeaseView) =>
+    isStale || error !== null ? "unknown" : span(leftMs);
   return (
     <div class="stack">
-      {error !== null && <p class="trouble">{error} The data below is stale.</p>}
+      {error !== null && !isStale && <p class="trouble">{error} The data below is stale.</p>}
       {!showsAll && <p class="quiet">Only your own leases and watchers are shown.</p>}
       {value.omittedCount > 0 && (
         <p class="trouble">
@@ -64,7 +67,7 @@ export function Locks() {
                 `${holder.isOlder ? "≥ " : ""}${span(holder.ageMs)}`,
                 count(waiting),
                 count(holder.token),
-                span(lease.leftMs),
+                formatTimeLeft(lease),
               ],
             }))}
         />
@@ -80,7 +83,7 @@ export function Locks() {
               <code>{lease.id}</code>,
               ...getOwnerCell(lease),
               span(lease.ttlMs),
-              span(lease.leftMs),
+              formatTimeLeft(lease),
             ],
           }))}
         />

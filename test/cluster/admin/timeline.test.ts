@@ -70,3 +70,14 @@ test("repeated starts and backups take one entry each", () => {
     { atMs: 2_500, kind: "start", history: { count: 3, firstMs: 500 } },
   ]);
 });
+
+test.each([
+  { waitMs: 5_000, count: 0 },
+  { waitMs: 90_000, count: 1 },
+])("the wait for the first leader is an event only if it lasts: %j", ({ waitMs, count }) => {
+  const timeline = new Timeline();
+  const nodes = createStatuses(3, { role: "candidate" }, "ECONNREFUSED", "ECONNREFUSED");
+  for (let atMs = 0; atMs <= waitMs; atMs += 1_000)
+    timeline.compare({ atMs, nodes }, { index: 1 } as Members, diagnose(nodes, atMs));
+  expect(timeline.events.filter(({ text }) => text.includes("leader"))).toHaveLength(count);
+});

@@ -225,6 +225,7 @@ export function recordedState(name: string, nowMs = Date.now()): RecordedState {
       stateMachine: null,
       leader: 0,
       term: 8,
+      isEmbedded: false,
       isBrief: false,
       verdict: "ok",
       sentence: "Healthy. Tolerates 1 node failure.",
@@ -288,6 +289,7 @@ function nodesOf(nowMs: number, { size = 3, nodes = {} }: Incident): NodeView[] 
     addresses: [`10.0.0.${id + 11}:8000`],
     role: id === 0 ? "leader" : "follower",
     isSelf: id === 0,
+    adminUrl: "http://127.0.0.1:30016/",
     reachable: true,
     links: ids
       .filter((to) => to !== id && !isGone(id))

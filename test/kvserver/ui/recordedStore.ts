@@ -97,7 +97,9 @@ export function keyView(parameters: URLSearchParams): KeyView | null {
 export function jobs(nowMs: number): JobOverview {
   const counts = { waiting: 200, delayed: 3, active: 0, dead: 1, workers: 0 };
   const retryCommand = "npx mprpc-raft queue retry mail 17";
-  const deadLetters = [{ id: "17", failedMs: nowMs, attempts: 5, error: script, retryCommand }];
+  const deadLetters = [
+    { id: "17", failedMs: nowMs, attempts: 5, error: script, message: script, retryCommand },
+  ];
   const queue = {
     namespace: "",
     name: "mail",

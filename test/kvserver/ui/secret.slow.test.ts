@@ -24,8 +24,7 @@ test.skipIf(chromiumPath === null).each(["127.0.0.1", "0.0.0.0"])(
     await page.getByText(`npx mprpc-raft admin link ${address}`).waitFor();
     const { out } = await runInTerminal(command, ["link", address], { env: { KV_SECRET: secret } });
     await page.evaluate(`location.href = ${JSON.stringify(out.trim())}`);
-    await page.waitForURL(address);
-    await page.getByRole("link", { name: "Keys" }).click();
+    await page.waitForURL(`${address}#keys`);
     await page.getByRole("link", { name: "shop/" }).waitFor();
     expect(page.url()).not.toContain("token");
   },
@@ -44,8 +43,7 @@ test.skipIf(chromiumPath === null)(
     await page.getByText(`npx mprpc-raft admin link ${address}`).waitFor();
     const link = await getAdminLink(cluster.nodesFile, address);
     await page.evaluate(`location.href = ${JSON.stringify(link)}`);
-    await page.waitForURL(address);
-    await page.getByRole("link", { name: "Keys" }).click();
+    await page.waitForURL(`${address}#keys`);
     await page.getByRole("link", { name: "shop/" }).waitFor();
 
     await cluster.call(AccessMethods.Change, {

@@ -87,7 +87,9 @@ describe.skipIf(chromiumPath === null)("the admin UI", () => {
     await page.context().setOffline(true);
     server.closeAllConnections();
     await page.getByRole("heading", { name: "Node 0 has not responded since" }).waitFor();
-    expect(await page.getByRole("status").textContent()).toContain("node 1 on 10.0.0.12,");
+    expect(await page.getByRole("status").textContent()).toContain(
+      "ssh -L 30016:127.0.0.1:30016 10.0.0.12",
+    );
     await page.context().setOffline(false);
     await page.getByRole("heading", { name: "Healthy" }).waitFor();
   });

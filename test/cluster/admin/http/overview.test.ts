@@ -11,6 +11,7 @@ function createOverview(nodes: readonly NodeStatus[]) {
     config: {
       replica: { status: {}, raft: { id: 1, term: 1, members: { members }, committedMembers: {} } },
     },
+    adminUrls: new Map(),
     getLatest: () => ({ atMs: 100_000, nodes }),
   };
   return buildOverview(view as unknown as ClusterView, "admin");

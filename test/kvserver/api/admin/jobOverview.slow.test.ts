@@ -132,11 +132,10 @@ test("finds the queues of every namespace, and does not mistake locks for them",
   expect(rest).toMatchObject({ schedules: [], showsAll: true, isTruncated: false });
 });
 
-test("the retry command is shown only for plain words", async () => {
+test("the retry command is shown only if it is safe in every shell", async () => {
   const { clerk, read, env } = await start();
-  for (const text of ["--all", "it's", "’;calc;’", "$(echo x)", "a b", "%PATH%", "~"])
+  for (const text of ["--all", "it's", "’;calc;’", "$(echo x)", "a -f", "%PATH%", "~"])
     for (const [prefix, name, id] of [
-      [text, "q", "1"],
       ["", text, "1"],
       ["", "q", text],
     ] as const) {
@@ -144,8 +143,14 @@ test("the retry command is shown only for plain words", async () => {
       expect((await read()).queues).toMatchObject([{ deadLetters: [{ retryCommand: null }] }]);
       await queue.discard(id);
     }
-  for (const text of ["plain", "a-1.b:c"]) {
-    await addDeadLetter(clerk.namespace(Buffer.from(text)), text, text);
+  for (const [prefix, text] of [
+    ["plain", "plain"],
+    ["a-1.b:c", "a-1.b:c"],
+    ["app/", "eve@example.com"],
+    ["$(echo x)/", "é #1, b"],
+    ["--all", "a b"],
+  ] as const) {
+    await addDeadLetter(clerk.namespace(Buffer.from(prefix)), text, text);
     const { retryCommand } = (await read()).queues.flatMap((it) => it.deadLetters)[0]!;
     const script = `npx() { printf '%s\\n' "$@"; }; ${retryCommand}`;
     const args = execFileSync("sh", ["-c", script]).toString().split("\n").slice(2, -1);
@@ -281,7 +286,7 @@ test.skipIf(chromiumPath === null)(
     const letters = page.getByRole("region", { name: "Dead letters" });
     await letters.locator("summary").click();
     expect(await letters.locator("pre").innerText()).toContain(`TypeError: ${html}\n    at `);
-    expect(await letters.locator("code").innerText()).toBe("await queue.retry(id)");
+    expect(await letters.locator(".command").innerText()).toMatch(/ -- QUEUE ID$/);
     expect(await page.locator("img").count()).toBe(0);
     expect(await page.evaluate("document.documentElement.scrollWidth")).toBe(viewport.width);
     expect(warnings).toEqual([]);

@@ -1,0 +1,69 @@
+/** What every tab says above its content: that its data may be stale, or that the login has ended. */
+
+import type { Overview } from "../../cluster/admin/apiTypes.js";
+import type { Live } from "./api.js";
+import { Command } from "./command.js";
+import { clockTime } from "./format.js";
+import { Banner } from "./health/verdict.js";
+import { useLogin } from "./login.js";
+import { OtherNodes } from "./otherNodes.js";
+import { LoginAdvice } from "./problem.js";
+
+/** Returns why the serving node's copy of the store may be out of date, or null. */
+export function findLagCause({ findings, node }: Overview): string | null {
+  if (findings.some(({ id }) => id === "no-leader")) return `Node ${node} has no leader.`;
+  const isBehind = findings.some(
+    (it) => it.node === node && ["node-behind", "node-stalled", "node-cut-off"].includes(it.id),
+  );
+  return isBehind ? `Node ${node} is behind the leader.` : null;
+}
+
+export function Disconnected({ live: { overview, receivedMs } }: { readonly live: Live }) {
+  if (overview === null)
+    return <Banner severity="critical" headline="This node is not responding." />;
+  const headline = `Node ${overview.node} has not responded since ${clockTime(receivedMs)}.`;
+  return (
+    <Banner severity="critical" headline={headline}>
+      <p>The data below is stale.</p>
+      <OtherNodes overview={overview} />
+      <p>
+        To diagnose the cluster, run:
+        <Command text="npx mprpc-raft doctor" />
+      </p>
+    </Banner>
+  );
+}
+
+export function Lagging({
+  cause,
+  overview,
+}: {
+  readonly cause: string;
+  readonly overview: Overview;
+}) {
+  return (
+    <Banner severity="warning" headline={`${cause} The data below may be stale.`}>
+      <p>
+        A lock or a job may have a different holder by now, or none. See <a href="#">Health</a> for
+        the cause.
+      </p>
+      <OtherNodes overview={overview} />
+    </Banner>
+  );
+}
+
+/** @param hasAdvice false on a tab that needs a login, and so gives the advice itself. */
+export function LoginNotice({ hasAdvice }: { readonly hasAdvice: boolean }) {
+  const { problem } = useLogin();
+  if (problem === null) return null;
+  return (
+    <div role="alert" class="card login">
+      <b>
+        {problem === "expired"
+          ? "Your login has expired."
+          : "The login link was rejected. It may be incomplete, for another node, or from before a restart."}
+      </b>
+      {hasAdvice && <LoginAdvice />}
+    </div>
+  );
+}

@@ -1,0 +1,126 @@
+import { execFile } from "node:child_process";
+import { randomBytes } from "node:crypto";
+import { promisify } from "node:util";
+import type { Browser, Page } from "playwright-core";
+import { afterAll, afterEach, beforeAll, describe, expect, test } from "vitest";
+import { Queue } from "../../../clerk/recipes/index.js";
+import { createAdminToken } from "../../../cluster/admin/http/adminTokens.js";
+import { getAdminLink } from "../../support/adminLink.js";
+import { eventually } from "../../support/eventually.js";
+import { startNodes, startProcesses } from "../../support/fixtures.js";
+import { mprpcScript } from "../../support/processCluster.js";
+import { chromiumPath, openPage, startBrowser } from "./browser.js";
+
+/** Runs a command of the page in a shell without any `KV_` variable. */
+async function paste(command: string): Promise<string> {
+  const script = `npx() { shift; "$NODE" "$CLI" "$@"; }; ${command}`;
+  const env = { NODE: process.execPath, CLI: mprpcScript };
+  return (await promisify(execFile)("/bin/sh", ["-c", script], { env })).stdout;
+}
+
+async function expectToFit(page: Page): Promise<void> {
+  for (const width of [320, 1280]) {
+    await page.setViewportSize({ width, height: 800 });
+    expect(await page.evaluate("document.documentElement.scrollWidth")).toBe(width);
+  }
+}
+
+describe.skipIf(chromiumPath === null)("the admin UI in an incident", () => {
+  let browser: Browser;
+  beforeAll(async () => void (browser = await startBrowser()));
+  afterEach(() => Promise.all(browser.contexts().map((context) => context.close())));
+  afterAll(() => browser?.close());
+
+  test("every tab links to the other nodes when its node is killed", async () => {
+    const cluster = await startProcesses(3, [], { admin: true });
+    const urls = [0, 1, 2].map((id) => new URL(cluster.adminUrl(id)).href);
+    await cluster.leader();
+    const { page } = await openPage(browser, await getAdminLink(cluster.nodesFile, urls[0]!));
+    await page.getByRole("heading", { name: "Healthy" }).waitFor();
+    expect(await page.getByText("no response from").count()).toBe(0);
+    await cluster.stop(0);
+    await page.getByRole("heading", { name: "Node 0 has not responded" }).waitFor();
+    for (const hash of ["#jobs", "#locks", "#keys?prefix=YQ", ""]) {
+      await page.evaluate(`location.hash = "${hash}"`);
+      for (const id of [1, 2]) await page.locator(`a[href="${urls[id]}${hash}"]`).waitFor();
+    }
+    await expectToFit(page);
+    const doctor = (await page.locator(".command").textContent())!;
+    expect(await paste(`${doctor} || true`)).toContain("Node 0 is not responding");
+    await page.getByRole("link", { name: "Node 1 at" }).click();
+    await page.getByRole("banner").getByText("node 1").waitFor();
+  });
+
+  test("locks are marked as stale without a quorum", async () => {
+    const cluster = await startProcesses(3, [], { admin: true });
+    await cluster.clerk().lock("import");
+    const link = await getAdminLink(cluster.nodesFile, cluster.adminUrl(0));
+    const { page } = await openPage(browser, link);
+    await page.getByRole("link", { name: "Locks" }).click();
+    const row = page.getByRole("row", { name: "import" });
+    await row
+      .getByRole("cell", { name: /^\d+ s$/ })
+      .last()
+      .waitFor();
+    await Promise.all([cluster.stop(1), cluster.stop(2)]);
+    await page.getByRole("heading", { name: "The data below may be stale" }).waitFor();
+    await row.getByRole("cell", { name: "unknown" }).waitFor();
+    await expectToFit(page);
+  });
+
+  test.each([true, false])("Health outlasts a login (with a secret: %s)", async (hasSecret) => {
+    const secret = randomBytes(32).toString("hex");
+    const cluster = await startNodes(1, { adminPort: -1 }, hasSecret ? { secret } : {});
+    const url = `http://127.0.0.1:${cluster.node(0).adminPort}/`;
+    const foreign = createAdminToken(randomBytes(32).toString("hex"), Date.now() + 1e6);
+    const { page } = await openPage(browser, `${url}#token=${foreign}`);
+    await page.getByText("The login link was rejected").waitFor();
+    await page.goto(
+      `${url}#token=${createAdminToken(secret, Date.now() + (hasSecret ? 1_500 : 0))}`,
+    );
+    await page.getByText("Your login has expired").waitFor();
+    await page.getByRole("heading", { name: "Healthy" }).waitFor();
+    expect(await page.title()).not.toContain("⚠");
+    await expectToFit(page);
+    await cluster.stopAll();
+    await page.getByText("The cluster has no other node").waitFor();
+  });
+
+  test("a second tab gets the login, and keeps its view", async () => {
+    const cluster = await startNodes(1, { adminPort: -1 });
+    await cluster.clerk().put("shop/price", "100");
+    const url = `http://127.0.0.1:${cluster.node(0).adminPort}/`;
+    const { page: early } = await openPage(browser, `${url}#keys`);
+    await early.getByText("Served by").waitFor();
+    const link = await paste((await early.locator(".command").textContent())!);
+    const context = early.context();
+    await (await context.newPage()).goto(link);
+    const late = await context.newPage();
+    await late.goto(`${url}#keys`);
+    for (const page of [early, late]) await page.getByRole("link", { name: "shop/" }).waitFor();
+    expect(await context.storageState()).toEqual({ cookies: [], origins: [] });
+  });
+
+  test("dead letters show their message, and a command that works as pasted", async () => {
+    const cluster = await startNodes(1, { adminPort: -1 });
+    const queue = new Queue(cluster.clerk(), "mail");
+    const ids = ["eve@example.com", `order #${"1".repeat(99)}`, "--it's"];
+    for (const id of ids) await queue.enqueue({ to: "<b>eve</b>", body: "é".repeat(999) }, { id });
+    const options = { maxAttempts: 1, onError: () => {} };
+    const worker = queue.work(() => Promise.reject(new Error("no address")), options);
+    await eventually("dead letters", async () => (await queue.counts()).dead === ids.length);
+    await worker.stop();
+    const url = `http://127.0.0.1:${cluster.node(0).adminPort}/`;
+    const link = await getAdminLink(cluster.nodesFile, url);
+    const { page } = await openPage(browser, link, { viewport: { width: 320, height: 800 } });
+    await page.getByRole("link", { name: "Jobs" }).click();
+    const letters = ids.map((hasText) => page.locator("details", { hasText }));
+    expect(await letters[0]!.locator(".message").textContent()).toMatch(/^{"to":"<b>eve.*é…$/);
+    expect((await letters[1]!.locator(".trouble").boundingBox())!.x).toBeLessThan(160);
+    await letters[2]!.locator("summary").click();
+    await expectToFit(page);
+    const commands = await Promise.all(letters.map((it) => it.locator(".command").textContent()));
+    for (const command of commands)
+      expect(await paste(command!.replace("QUEUE ID", `mail "--it's"`))).toBe("retried: 1\n");
+  });
+});
