@@ -137,8 +137,9 @@ function QueueCommand({ text, queue, action, operands }: QueueCommandProps) {
     <>
       <Command text={`npx mprpc-raft queue ${action} ${flag}-- ${operands}`} />
       <small class="line">
-        Fill in the words in capitals, quoted for your shell: they have characters that shells treat
-        differently.
+        Fill in {flag && "PREFIX, "}
+        {operands.replace(" ", " and ")}, quoted for your shell. Shells differ in how to quote some
+        of these characters.
       </small>
     </>
   );

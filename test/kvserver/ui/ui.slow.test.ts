@@ -264,6 +264,17 @@ describe.skipIf(chromiumPath === null)("the admin UI", () => {
     expect(await page.getByText("Only the latest").textContent()).toContain("50 versions");
   });
 
+  test("keeps the period on the last line of a wrapped command", async () => {
+    const viewport = { width: 320, height: 800 };
+    const { page } = await openPage(browser, `${address}/expiredCertificate/`, { viewport });
+    const command = page.locator(".findings code").last();
+    const [code, paragraph] = [
+      await command.boundingBox(),
+      await page.locator(".findings p").last().boundingBox(),
+    ];
+    expect(paragraph!.y + paragraph!.height - code!.y - code!.height).toBeLessThan(10);
+  });
+
   test("fits on a phone", async () => {
     const viewport = { width: 390, height: 844 };
     const { page } = await openPage(browser, `${address}/twoOfFiveGone/`, { viewport });
