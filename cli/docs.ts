@@ -6,8 +6,8 @@ import { exitCodes, UsageError, type Command } from "./commandLine.js";
 import { resolvePackageFile } from "./packageFile.js";
 
 const description = `Prints a page of the documentation as Markdown, or one of its sections. Without
-PAGE, lists the pages and shows where they are installed. SECTION is a heading
-in lowercase with hyphens, as in "npx mprpc-raft docs cluster exit-codes".
+PAGE, lists the pages and shows where they are installed. SECTION is a heading,
+as in "npx mprpc-raft docs cluster exit-codes" or "npx mprpc-raft docs api Clerk".
 PAGE may also be a link from a guide, such as cluster.md#exit-codes.`;
 
 const notes = `Exit codes: 0 success; 2 usage error.`;
@@ -31,7 +31,7 @@ export const command: Command = {
       await terminal.writeOut(`Pages in ${directory}:\n\n${list.join("")}\n${hint}\n`);
       return exitCodes.done;
     }
-    const page = pages.get(name);
+    const page = pages.get(name) ?? pages.get(`reference/${name}`);
     if (page === undefined)
       throw new UsageError(`unknown page "${name}": "npx mprpc-raft docs" lists them`);
     await terminal.writeOut(section === undefined ? page : findSection(page, section));
@@ -57,17 +57,26 @@ function readPages(directory: string): Map<string, string> {
 function findSection(page: string, name: string): string {
   const headings = [...page.matchAll(/^(##+) (.*)$/gm)].map(({ 1: marks, 2: title, index }) => ({
     level: marks!.length,
-    anchor: title!
-      .toLowerCase()
-      .replaceAll(/[^\w -]/g, "")
-      .replaceAll(" ", "-"),
+    title: title!,
     index,
   }));
-  const start = headings.find(({ anchor }) => anchor === name);
+  const wanted = toAnchor(name);
+  const start =
+    headings.find(({ title }) => title === name) ??
+    headings.find(({ title }) => toAnchor(title) === wanted);
   if (start === undefined) {
-    const names = headings.map(({ anchor }) => anchor).join(", ");
-    throw new UsageError(`unknown section "${name}": the page has ${names}`);
+    // The API reference has hundreds of sections, so prefer the similar ones.
+    const similar = headings.filter(({ title }) => toAnchor(title).includes(wanted));
+    const names = (similar.length > 0 ? similar : headings).map(({ title }) => toAnchor(title));
+    throw new UsageError(`unknown section "${name}": the page has ${names.join(", ")}`);
   }
   const end = headings.find(({ level, index }) => index > start.index && level <= start.level);
   return page.slice(start.index, end?.index);
+}
+
+function toAnchor(title: string): string {
+  return title
+    .toLowerCase()
+    .replaceAll(/[^\w -]/g, "")
+    .replaceAll(" ", "-");
 }

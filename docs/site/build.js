@@ -1,15 +1,17 @@
 // Usage: npm run docs [-- --update]
-// Builds the documentation site into docs/site/build/html, and checks the API report. With --update, rewrites the report.
+// Builds the documentation site into docs/site/build/html, and checks the API report and the API reference.
+// With --update, rewrites both.
 
 import * as fs from "node:fs";
 import { parseArgs } from "node:util";
 import { build } from "vitepress";
-import { createApiSidebars, formatReport, writeReference } from "./api.js";
+import { createApiSidebars, writeReference } from "./api.js";
+import { formatPage } from "./apiPage.js";
+import { formatReport } from "./apiReport.js";
 import { findDeadLinks, writePages } from "./pages.js";
 
 const { update } = parseArgs({ options: { update: { type: "boolean" } } }).values;
 const pages = "docs/site/build/pages";
-const reportFile = "docs/site/api.txt";
 
 function exitOn(errors) {
   if (errors.length === 0) return;
@@ -17,26 +19,29 @@ function exitOn(errors) {
   process.exit(1);
 }
 
-function compareReport(report) {
-  const [before, after] = [fs.readFileSync(reportFile, "utf8"), report].map(
-    (text) => new Set(text.split("\n")),
-  );
+function compare(file, expected) {
+  const actual = fs.readFileSync(file, "utf8");
+  if (actual === expected) return [];
+  const [before, after] = [actual, expected].map((text) => new Set(text.split("\n")));
   return [
     ...[...before].filter((line) => !after.has(line)).map((line) => `- ${line}`),
     ...[...after].filter((line) => !before.has(line)).map((line) => `+ ${line}`),
-    `The public API differs from ${reportFile}. If that is intended, run \`npm run docs -- --update\`.`,
+    `The public API differs from ${file}. If that is intended, run \`npm run docs -- --update\`.`,
   ];
 }
 
 fs.rmSync("docs/site/build", { recursive: true, force: true });
-const { sidebar, errors } = writePages(pages);
-exitOn(errors);
-
 const project = await writeReference(`${pages}/api`);
 if (project === null) exitOn(["Document or export the names above, or mark them @internal."]);
-const report = formatReport(project);
-if (update) fs.writeFileSync(reportFile, report);
-else if (report !== fs.readFileSync(reportFile, "utf8")) exitOn(compareReport(report));
+const generated = [
+  ["docs/site/api.txt", formatReport(project)],
+  ["docs/reference/api.md", formatPage(project)],
+];
+if (update) for (const [file, text] of generated) fs.writeFileSync(file, text);
+else exitOn(generated.flatMap(([file, text]) => compare(file, text)));
+
+const { sidebar, errors } = writePages(pages);
+exitOn(errors);
 
 const sidebars = { ...createApiSidebars(`${pages}/api`), "/": sidebar };
 fs.writeFileSync("docs/site/build/sidebar.json", JSON.stringify(sidebars));

@@ -14,3 +14,15 @@ test("prints every page that the troubleshooting guide links to", async () => {
   expect(links.size).toBeGreaterThan(10);
   for (const link of links) expect(await docs(link)).toMatch(/^#/);
 });
+
+test("prints an entry of the API reference by its name", async () => {
+  expect(await docs("api", "Namespace.put")).toMatch(/^#### Namespace\.put\n[^#]*ttlMs[^#]*$/);
+  expect(await docs("api", "StartNodeOptions")).toContain("`dataDir: string`");
+  expect(await docs("api", "ClerkSettings")).toContain("`timeoutMs?: number = 30000`");
+});
+
+test("suggests similar sections for an unknown one", async () => {
+  const { code, err } = await runInTerminal(command, ["api", "putIfAbsent"]);
+  expect(code).toBe(2);
+  expect(err).toContain("the page has namespaceputifabsent, putifabsentoptions (");
+});
