@@ -109,7 +109,7 @@ test("an owner that hangs does not keep an attached script alive", async () => {
   expect(await script.result()).toMatchObject({ code: 0, out: "attached\n" });
 });
 
-// Node.js 26 itself reserves more: see the limits in docs/guides/embedding.md.
+// Node.js 26 itself reserves more: see the limits in docs/guides/capacity.md.
 test.runIf(process.platform === "linux" && Number.parseInt(process.versions.node) <= 24)(
   "a node that writes snapshots fits into 4 GiB of address space",
   async () => {

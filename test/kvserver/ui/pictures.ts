@@ -1,5 +1,5 @@
 /**
- * Captures the screenshots for docs/guides/admin-ui.md from real clusters. Pass names to capture only some of them.
+ * Captures the screenshots for docs/guides/operating.md from real clusters. Pass names to capture only some of them.
  * It requires pngquant, and an idle machine for typical latencies. Review the images before committing.
  */
 

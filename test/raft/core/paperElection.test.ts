@@ -51,7 +51,7 @@ describe("terms (Raft §5.1)", () => {
     expect([node.core.role, node.core.term]).toEqual(["follower", 9]);
   });
 
-  test("a leader steps down on a newer term in a reply, and persists it (original bug 11)", () => {
+  test("a leader steps down on a newer term in a reply, and persists it", () => {
     const node = new TestNode().elect();
     const [append] = node.appends();
     node.core.appendEntriesReplied(1, append!.context, mismatch(9, 1));
@@ -148,7 +148,7 @@ describe("elections (Raft §5.2)", () => {
     expect([node.core.role, node.core.term]).toEqual(["follower", 1]);
   });
 
-  test("votes of an earlier election don't count in a later one (original bug 17)", () => {
+  test("votes of an earlier election don't count in a later one", () => {
     const { node, requests } = candidate(3);
     node.campaign();
     node.settle();
@@ -183,7 +183,7 @@ describe("elections (Raft §5.2)", () => {
     expect([node.core.role, node.core.term]).toEqual(["leader", 1]);
   });
 
-  test("a single node elects itself immediately (original bug 10)", () => {
+  test("a single node elects itself immediately", () => {
     const node = singleNode();
     expect([node.core.role, node.core.term]).toEqual(["leader", 1]);
     const index = node.propose("a");
@@ -200,7 +200,7 @@ describe("votes (Raft §5.2, §5.4.1)", () => {
     expect(node.vote(requestVote(2, 1)).voteGranted).toBe(true);
   });
 
-  test("the persisted vote is restored on restart (original bug 1)", () => {
+  test("the persisted vote is restored on restart", () => {
     const node = new TestNode({ hardState: { term: 3, votedFor: 1 } });
     expect(node.vote(requestVote(3, 2)).voteGranted).toBe(false);
     expect(node.vote(requestVote(3, 1)).voteGranted).toBe(true);
@@ -248,7 +248,7 @@ describe("votes (Raft §5.2, §5.4.1)", () => {
 });
 
 describe("a new leader (Raft §5.3, §8)", () => {
-  test("appends a no-op at the start of its term (original bug 10)", () => {
+  test("appends a no-op at the start of its term", () => {
     const noop = new Uint8Array([9]);
     const node = new TestNode({ entries: createLog([1, 1]), noop }).elect();
     expect(node.core.log.entry(3)).toEqual({ index: 3, term: 2, command: noop });

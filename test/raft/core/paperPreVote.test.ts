@@ -27,7 +27,7 @@ function preCandidate(size = 3): {
   return { node, requests: getVoteRequests(node.settle()) };
 }
 
-describe("PreVote (thesis §9.6, original bug 10)", () => {
+describe("PreVote (thesis §9.6)", () => {
   test("requesting a pre-vote does not change or persist the term or vote", () => {
     const node = new TestNode({ hardState: { term: 4, votedFor: 1 } });
     node.elapse(minElectionTimeoutMs);
@@ -172,7 +172,7 @@ function beat(node: TestNode, ms: number, responsive: readonly number[]): void {
   }
 }
 
-describe("CheckQuorum (thesis §6.2, original bug 10)", () => {
+describe("CheckQuorum (thesis §6.2)", () => {
   test("a leader that loses contact with a majority steps down in the same term", () => {
     const node = new TestNode({ clusterSize: 5 }).electAndSync();
     beat(node, 2 * maxElectionTimeoutMs, [3]);

@@ -37,14 +37,14 @@ describe("snapshots, receiver (Raft §7, Figure 13)", () => {
     );
   });
 
-  test("entries after a matching snapshot are kept (original bug 12)", () => {
+  test("entries after a matching snapshot are kept", () => {
     const node = new TestNode({ entries: createLog([1, 1, 2, 2]) });
     expect(node.core.snapshotReceived(3, 1, { index: 2, term: 1 })).toBe(false);
     expect(node.ready().snapshot).toBeNull();
     expect([node.terms, node.core.log.commitIndex]).toEqual([[1, 1, 2, 2], 2]);
   });
 
-  test("entries after a conflicting snapshot are removed (original bug 12)", () => {
+  test("entries after a conflicting snapshot are removed", () => {
     const node = new TestNode({ entries: createLog([1, 1, 1, 1]) });
     expect(node.core.snapshotReceived(3, 1, { index: 2, term: 2 })).toBe(true);
     expect([node.terms, node.core.log.lastIndex]).toEqual([[], 2]);

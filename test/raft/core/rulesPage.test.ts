@@ -1,13 +1,13 @@
 import { readFileSync } from "node:fs";
 import { expect, test } from "vitest";
 
-/** Rows of `docs/reference/raft-rules.md`: the second cell is a test file, the third a test title. */
-const rows = readFileSync("docs/reference/raft-rules.md", "utf8")
+/** Rows of `test/raft/README.md`: the second cell is a test file, the third a test title. */
+const rows = readFileSync("test/raft/README.md", "utf8")
   .split("\n")
   .map((line) => line.split("|").map((cell) => cell.trim()))
   .flatMap(([, , file = "", name = ""]) => (file.startsWith("`") ? [{ file, name }] : []));
 
-test("raft-rules.md lists the rules", () => {
+test("the README lists the rules", () => {
   expect(rows.length).toBeGreaterThan(40);
 });
 

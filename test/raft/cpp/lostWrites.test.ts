@@ -23,10 +23,10 @@ test.each<[string, AppendFields]>([
 });
 
 test.each<[string, AppendFields, boolean]>([
-  ["resends its log (original bug 13)", { term: 3, terms: [1, 3, 3, 3] }, true],
-  ["sends a delayed request (original bug 14)", { term: 3, after: [1, 1], terms: [3] }, true],
-  ["has kept a stale suffix (original bug 6)", { term: 4, after: [4, 2] }, false],
-  ["has committed too far (original bug 8)", { term: 4, after: [3, 3], commit: 9 }, true],
+  ["resends its log", { term: 3, terms: [1, 3, 3, 3] }, true],
+  ["sends a delayed request", { term: 3, after: [1, 1], terms: [3] }, true],
+  ["has kept a stale suffix", { term: 4, after: [4, 2] }, false],
+  ["has committed too far", { term: 4, after: [3, 3], commit: 9 }, true],
   ["replaces an uncommitted entry", { term: 4, after: [3, 3], terms: [4] }, true],
   ["has been deposed", { term: 2, after: [1, 1], terms: [2, 2] }, false],
 ])("a node keeps running if a C++ leader %s", (_name, fields, success) => {

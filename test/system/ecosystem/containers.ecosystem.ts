@@ -58,7 +58,7 @@ async function deployServers() {
 /** Applies the manifest of the embedding guide. */
 async function deployApplication() {
   const set = await StatefulSet.prepare(host, "default", "app");
-  writeFileSync(path.join(set.directory, "app.yaml"), findBlock("embedding.md", "StatefulSet"));
+  writeFileSync(path.join(set.directory, "app.yaml"), findBlock("deploying.md", "StatefulSet"));
   await set.kubectl(`create secret generic app --from-literal=cluster-secret=${secret}`);
   await set.kubectl("apply -f app.yaml");
   await set.waitUntilReady();
@@ -92,7 +92,7 @@ const curl = (set: StatefulSet, args: string): Promise<string> =>
 async function prepareCompose(containers: readonly string[]) {
   const cwd = tempDir();
   const socket = `unix://${cwd}/podman.sock`;
-  writeFileSync(path.join(cwd, "compose.yaml"), findBlock("embedding.md", "services:"));
+  writeFileSync(path.join(cwd, "compose.yaml"), findBlock("deploying.md", "services:"));
   host.start("podman", "system", "service", "--time=0", socket);
   await eventually("podman's API", () => host.podman("--url", socket, "ps").catch(() => false));
   // Without systemd, podman runs health checks only on request.
@@ -148,7 +148,7 @@ describe.skipIf(!hasPodman)("in containers", { timeout }, () => {
     await shell(
       `printf 'FROM ${appImage}\\nLABEL release=next' | podman build -t ${appImage} -f - .`,
     );
-    await shell(findBlock("embedding.md", "docker compose up"));
+    await shell(findBlock("deploying.md", "docker compose up"));
     const template = "{{.Config.Labels.release}} {{.State.Health.Status}}";
     for (const name of containers) expect(await host.inspect(name, template)).toBe("next healthy");
     await load.check();

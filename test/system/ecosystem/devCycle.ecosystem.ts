@@ -25,7 +25,7 @@ interface Tool {
 const nodePackage = `node-${process.platform}-${process.arch}`;
 
 /** The guide's module with a handler that records its edition, and a function that returns the editions that run jobs. */
-const store = `${findBlock("embedding.md", "// lib/store.js").replace(
+const store = `${findBlock("frameworks.md", "// lib/store.js").replace(
   "console.log(job.message)",
   "clerk.put(job.message, String(edition))",
 )}
@@ -45,7 +45,7 @@ const tools: Tool[] = [
     packages: ["next@16.5.3", "react@19.3.1", "react-dom@19.3.1"],
     files: {
       "next.config.js": 'export default { output: "standalone" };',
-      "instrumentation.js": findBlock("embedding.md", "// instrumentation.js"),
+      "instrumentation.js": findBlock("frameworks.md", "// instrumentation.js"),
       "app/visit/route.js": `import { visit } from "../../lib/store.js";
         export const GET = async () => new Response(await visit());`,
     },

@@ -86,7 +86,7 @@ test("the guide's application opens its store only when it serves", async () => 
     await rm(path.join(dir, route), { recursive: true });
   await mkdir(path.join(dir, "lib"), { recursive: true });
   for (const file of ["lib/store.js", "app/page.jsx", "instrumentation.js"]) {
-    await writeFile(path.join(dir, file), findBlock("embedding.md", `// ${file}`));
+    await writeFile(path.join(dir, file), findBlock("frameworks.md", `// ${file}`));
     closeLater(() => rm(path.join(dir, file)));
   }
   await build("--turbopack");

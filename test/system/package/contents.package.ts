@@ -26,6 +26,7 @@ test("the package is small, and has no tests, tools or sources that the docs don
     "raft/raftRpcUtil",
     "rpc",
     "test",
+    "test/raft",
   ];
   const readmes = described.map((directory) => `${directory}/README.md`);
   expect(others.sort()).toEqual(["cluster/admin/apiTypes.ts", ...readmes].sort());

@@ -119,15 +119,17 @@ it("the first program in docs/guides/embedding.md runs, and the second compiles"
 it.each([
   ["only closes its listener", 'process.once("SIGTERM", () => server.close());', /served\n$/],
   ["has no signal handler", "", /finished\n$/],
-])("lib/store.js in docs/guides/embedding.md ends a server that %s", async (_, handler, ending) => {
-  const store = new Page("docs/guides/embedding.md")
-    .code("js")
-    .find((block) => block.startsWith("// lib/store.js"))!;
-  await writeFile(
-    path.join(dir, "store.js"),
-    store.replace("console.log(job.message)", "handleJob()").replace(`"data"`, `"shutdown"`),
-  );
-  const output = await run(`import { once } from "node:events";
+])(
+  "lib/store.js in docs/guides/frameworks.md ends a server that %s",
+  async (_, handler, ending) => {
+    const store = new Page("docs/guides/frameworks.md")
+      .code("js")
+      .find((block) => block.startsWith("// lib/store.js"))!;
+    await writeFile(
+      path.join(dir, "store.js"),
+      store.replace("console.log(job.message)", "handleJob()").replace(`"data"`, `"shutdown"`),
+    );
+    const output = await run(`import { once } from "node:events";
     import { createServer, get } from "node:http";
     import { setTimeout } from "node:timers/promises";
     import { Queue } from "mprpc-raft";
@@ -151,9 +153,10 @@ it.each([
     await setTimeout(1_000);
     await clerk.put("late", "");
     response.end(() => console.log("served"));`);
-  expect(output).toMatch(/^1 listener\nfinished\n/);
-  expect(output).toMatch(ending);
-});
+    expect(output).toMatch(/^1 listener\nfinished\n/);
+    expect(output).toMatch(ending);
+  },
+);
 
 it.each(["state-machines", "recipes", "patterns"])(
   "the code in docs/guides/%s.md prints the documented output",

@@ -87,7 +87,7 @@ test("a node of a config file can listen on another address than it advertises",
 
 test("the manifests type-check against the Kubernetes API", async () => {
   // Unlike the Kubernetes JSON schema, the compiler also reports unknown fields.
-  const guide = await readFile(path.join(root, "docs/guides/embedding.md"), "utf8");
+  const guide = await readFile(path.join(root, "docs/guides/deploying.md"), "utf8");
   const embedded = parseAllDocuments(/^```yaml\n(.*?)^```$/ms.exec(guide)![1]!);
   const all = [...(await manifests()), ...embedded.map((document) => document.toJS() as Manifest)];
   const lines = all.map(

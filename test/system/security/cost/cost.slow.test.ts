@@ -36,7 +36,7 @@ import {
   revokeLeases,
 } from "./requests.js";
 
-/** The cost fuzzer: see docs/evidence/README.md. */
+/** The cost fuzzer: see docs/evidence/verification.md. */
 
 /** COST_RUNS selects random seeds, and COST_SEED replays one. */
 const runs = process.env["COST_SEED"] === undefined ? Number(process.env["COST_RUNS"] ?? 0) : 0;
