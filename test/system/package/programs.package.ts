@@ -208,10 +208,13 @@ it("the program in docs/guides/raft.md runs on three nodes", async () => {
   );
   for (const file of ["counter.ts", "counter.mjs"]) await writeFile(path.join(dir, file), code);
   await compile("counter.ts");
-  const nodes = ports.map((_, me) => new Subprocess(["counter.mjs", `${me}`], { cwd: dir }));
-  for (const node of nodes) await node.prints(": 42\n");
-  for (const { child } of nodes) child.kill("SIGINT");
-  for (const node of nodes) expect(await node.result()).toMatchObject({ code: 0, err: "" });
+  // The second run restores the snapshot of the first, and continues from its value.
+  for (const texts of [[": 42\n"], ["snapshot ", ": 84\n"]]) {
+    const nodes = ports.map((_, me) => new Subprocess(["counter.mjs", `${me}`], { cwd: dir }));
+    for (const node of nodes) for (const text of texts) await node.prints(text);
+    for (const { child } of nodes) child.kill("SIGINT");
+    for (const node of nodes) expect(await node.result()).toMatchObject({ code: 0, err: "" });
+  }
 });
 
 it.each(["rpc", "grpc"])(
