@@ -1,0 +1,115 @@
+import type { ClerkEnvironment } from "../../lib/environment.js";
+import type { ClusterView } from "../clusterView.js";
+import { v1ClientId } from "../cpp/v1Stub.js";
+import type { Attempt, AttemptDone, NodeCalls, NodeReply } from "../serverNode.js";
+import type { Request } from "./call.js";
+
+const sessionIdBytes = 16;
+/** An idle session is replaced shortly before the server expires it: see `replicated.maxSessionIdleMs`. */
+const maxSessionIdleMs = 59 * 60_000;
+
+/** The nodes apply a write only if its ID is the highest of its session so far. See kvserver/state/sessions.ts. */
+export class Session {
+  readonly clientId: Uint8Array;
+  /** True for the implicit session of a cluster with C++ nodes, which takes one write at a time. */
+  readonly isV1: boolean;
+  lastId = 0;
+  /**
+   * Whether a failed write may still reach a node. The nodes ignore such a late write only if they have applied a newer
+   * one of the same session.
+   */
+  hasLostWrite = false;
+
+  constructor(clientId: Uint8Array, isV1: boolean) {
+    this.clientId = clientId;
+    this.isV1 = isV1;
+  }
+}
+
+/** The request that opens a session. */
+export class OpenSession implements Request {
+  readonly name = "OpenSession";
+  readonly bytes = sessionIdBytes;
+  readonly isWrite = true;
+  /** The session ID of the latest attempt. */
+  clientId: Uint8Array | undefined;
+  readonly #environment: ClerkEnvironment;
+
+  constructor(environment: ClerkEnvironment) {
+    this.#environment = environment;
+  }
+
+  send(node: NodeCalls, timeoutMs: number, done: AttemptDone<NodeReply>): Attempt {
+    // Each attempt gets a new session ID. Otherwise, a delayed attempt could reopen the session after it has expired.
+    this.clientId = this.#environment.randomBytes(sessionIdBytes);
+    return node.openSession(this.clientId, timeoutMs, done);
+  }
+}
+
+/** Decides which session a Clerk's next write uses, and when a session is replaced. */
+export class WriteSessions {
+  readonly #view: ClusterView;
+  readonly #environment: ClerkEnvironment;
+  /** Opened on the first write, and again after it has expired. */
+  #session: Session | undefined;
+  #v1Session: Session | undefined;
+  #expiries = 0;
+  #idleSince = 0;
+
+  constructor(view: ClusterView, environment: ClerkEnvironment) {
+    this.#view = view;
+    this.#environment = environment;
+  }
+
+  /** The session for writes that have none yet. Undefined if one must be opened first. */
+  get newest(): Session | undefined {
+    // Even if the cluster has left C++-compatible mode, send one more write in the v1 session, so that the nodes ignore
+    // the lost write if it still arrives.
+    if (this.#v1Session?.hasLostWrite) return this.#v1Session;
+    const isV1 = this.#view.endpoints.some(
+      ({ stub }) => stub.protocolVersion === 1 || stub.rejectsSessions,
+    );
+    return isV1 ? (this.#v1Session ??= new Session(v1ClientId(), true)) : this.#session;
+  }
+
+  /** Number of sessions in a row that have expired without serving a write. */
+  get expiries(): number {
+    return this.#expiries;
+  }
+
+  onOpened(clientId: Uint8Array): void {
+    this.#session = new Session(clientId, false);
+    // The node may have obtained its cluster ID since the Clerk connected.
+    this.#view.identify(this.#view.current);
+  }
+
+  onServed(session: Session): void {
+    this.#expiries = 0;
+    if (session.isV1) session.hasLostWrite = false;
+  }
+
+  onExpired(session: Session): void {
+    if (session === this.#session) this.#expiries++;
+    this.discard(session);
+  }
+
+  /** Called when no write is left to send. */
+  onIdle(): void {
+    this.#idleSince = this.#environment.now();
+  }
+
+  /**
+   * Replaces an idle session before it expires. In an expired session, a write whose first attempt is lost would fail
+   * with an unknown outcome.
+   */
+  discardIfIdle(): void {
+    const idleMs = this.#environment.now() - this.#idleSince;
+    if (idleMs >= maxSessionIdleMs && this.#session?.hasLostWrite === false) this.discard();
+  }
+
+  /** Makes later writes use a new session, unless `session` has already been replaced. */
+  discard(session = this.#session): void {
+    if (session === this.#v1Session) this.#v1Session = undefined;
+    if (session === this.#session) this.#session = undefined;
+  }
+}
