@@ -171,10 +171,6 @@ function readNodes(fileName: string, values: Entries): NodeAddress[] {
 function collectNodeIds(fileName: string, values: Entries): Set<number> {
   const found = new Set<number>();
   for (const [key, value] of values) {
-    if (/^node[0-9]+id$/.test(key)) {
-      const problem = `${key} is not a setting: delete this line. The cluster records certificate IDs in its member list`;
-      throw new ConfigError(fileName, value.line, problem);
-    }
     const [, digits] = nodeKey.exec(key) ?? [];
     if (digits === undefined) continue;
     const id = Number(digits);

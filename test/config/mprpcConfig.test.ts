@@ -47,12 +47,6 @@ describe("a config file", () => {
     ]);
   });
 
-  test("rejects a certificate ID, and says what to do", () => {
-    expect(() => parse(`${two}node1id=${"0".repeat(32)}\n`)).toThrow(
-      "nodes.conf:5: node1id is not a setting: delete this line",
-    );
-  });
-
   test("warns about wildcard addresses, which peers cannot connect to", () => {
     const own = two.replace("127.0.0.1", "0.0.0.0");
     expect(parse(own).warnings).toEqual([]);

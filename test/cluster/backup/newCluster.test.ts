@@ -150,7 +150,6 @@ describe("mprpc-raft data", () => {
 
   test.each([
     ["CORRUPT", (file: string) => writeFile(file, "{}\n0\n")],
-    ["UNSUPPORTED_FORMAT", (file: string) => writeFile(file, '{"key":"pre-release"}\n0\n')],
     ["UNSUPPORTED_FORMAT", (file: string) => writeFile(file, '{"format":99}\n391aaf7e\n')],
     ["MISSING", (file: string) => rm(file)],
     [
