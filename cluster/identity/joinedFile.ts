@@ -23,14 +23,14 @@ export interface JoinState {
 export async function readJoined(dataDir: string, fs = nodeFs): Promise<JoinState | null> {
   const file = getJoinedPath(dataDir);
   if (!(await exists(fs, file))) return null;
-  let stored: JoinState & { readonly format?: number };
+  let stored: JoinState & { readonly format: number };
   try {
     const bytes = await withFile(fs, file, "read", async (it) => readPart(it, 0, await it.size()));
     stored = JSON.parse(Buffer.from(bytes).toString()) as typeof stored;
   } catch (error) {
     throw new ConfigError(file, 0, getErrorMessage(error), { cause: error });
   }
-  const { format = 0, ...joined } = stored;
+  const { format, ...joined } = stored;
   checkFileFormat(format, file, 0);
   if (joined.key !== undefined) return joined;
   // If its directory was deleted, the node joins as a new member.

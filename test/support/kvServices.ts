@@ -1,6 +1,7 @@
 import { once } from "node:events";
 import { createServer, type AddressInfo, type Socket } from "node:net";
 import {
+  ClusterDescriptor,
   KeyValueDescriptor,
   MaintenanceDescriptor,
   type OpenSessionRequest,
@@ -32,6 +33,7 @@ function createServices(id: number, model: StoreModel, leadership: Leadership): 
     const { leader, hints } = leadership;
     const hint = hints ? leader + 1 : 0;
     if (method === "Status") return getStatus(id, model, leader);
+    if (method === "ListMembers") return {};
     // Each service encodes only its own fields.
     const wrongLeader = { Err: Buffer.from("ErrWrongLeader"), outcome: Outcome.wrongLeader };
     if (leader !== id) return { ...wrongLeader, LeaderHint: hint, leader: hint };
@@ -44,10 +46,12 @@ function createServices(id: number, model: StoreModel, leadership: Leadership): 
     return {};
   };
   const keyValue = withMethods(KeyValueDescriptor, [writeMethod, writeBatchMethod, readMethod]);
-  return [kvServerRpcDescriptor, keyValue, MaintenanceDescriptor].map((descriptor) => ({
-    descriptor,
-    callMethod: ({ name }, _controller, request, done) => done(respond(name, request)),
-  }));
+  return [kvServerRpcDescriptor, keyValue, MaintenanceDescriptor, ClusterDescriptor].map(
+    (descriptor) => ({
+      descriptor,
+      callMethod: ({ name }, _controller, request, done) => done(respond(name, request)),
+    }),
+  );
 }
 
 function getStatus(
@@ -91,7 +95,10 @@ export async function serveModel(model: StoreModel, options: ModelServerOptions 
     ...rpc
   } = options;
   const provider = new RpcProvider(rpc);
-  const own = createServices(id, model, leadership);
+  // A given service replaces the model's own.
+  const own = createServices(id, model, leadership).filter(
+    ({ descriptor }) => !services.some((it) => it.descriptor.name === descriptor.name),
+  );
   for (const service of [...own, ...services]) provider.notifyService(service);
   return { address: await provider.run("127.0.0.1", port), close: () => provider.close(0) };
 }
