@@ -18,4 +18,11 @@ export type { JobInfo } from "./queueKeys.js";
 export { UnrecoverableError } from "./queueFate.js";
 export type { Job, WorkOptions } from "./queueWorker.js";
 export { register } from "./register.js";
-export type { AnyNamespace, AnyTransaction, LeasedTaskOptions, Task, TaskOptions } from "./task.js";
+export type {
+  AnyAttempt,
+  AnyNamespace,
+  AnyTransaction,
+  LeasedTaskOptions,
+  Task,
+  TaskOptions,
+} from "./task.js";

@@ -129,6 +129,16 @@ export class TransactionAttempt<In = string | Uint8Array, Out = DefaultOut<In>> 
     return this;
   }
 
+  /**
+   * Returns the underlying transaction, for a recipe's steps on its reserved keys, which the function can't read.
+   * @internal
+   */
+  unwrap(): Transaction<In, Out> {
+    const transaction = this.#open;
+    this.#state.hasConditions = true;
+    return transaction;
+  }
+
   #write(key: Key, addStep: (transaction: Transaction<In, Out>, edit?: JsonEdit) => void): this {
     const name = toLatin1(this.#open.view.key(key));
     addStep(this.#transaction, this.#state.edits.get(name));

@@ -154,3 +154,29 @@ test("a queue rejects a codec that it would bypass", async () => {
     await new Queue(namespace, "q").enqueue("");
   expect(await new Queue(clerk, "q").counts()).toMatchObject({ waiting: 3 });
 });
+
+test("transact adds and cancels jobs together with its writes, and once despite a conflict", async () => {
+  const clerk = (await startCluster()).clerk();
+  const queue = new Queue<string>(clerk, "q");
+  await queue.enqueue("first", { id: "taken" });
+  await queue.enqueue("old", { id: "hold" });
+  let attempts = 0;
+  await clerk.transact(async (tx) => {
+    await tx.get("seat");
+    if (++attempts === 1) await clerk.put("seat", "held");
+    await queue.cancelIn(tx, "hold");
+    queue.enqueueIn(tx, "mail").put("seat", "sold");
+    for (const id of ["taken", "new", "new"]) queue.enqueueIn(tx, "named", { id });
+  });
+  await clerk.transact((tx) => queue.enqueueIn(tx, "alone", { id: "alone" }));
+  const failing = clerk.transact((tx) => {
+    queue.enqueueIn(tx, "never");
+    throw new Error("sold out");
+  });
+  await expect(failing).rejects.toThrow("sold out");
+
+  expect([attempts, await clerk.get("seat")]).toEqual([2, "sold"]);
+  const messages = [];
+  for await (const job of queue.jobs("waiting")) messages.push(job.message);
+  expect(messages.map(String).sort()).toEqual(["alone", "first", "mail", "named"]);
+});
