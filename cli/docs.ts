@@ -7,8 +7,8 @@ import { resolvePackageFile } from "./packageFile.js";
 
 const description = `Prints a page of the documentation as Markdown, or one of its sections. Without
 PAGE, lists the pages and shows where they are installed. SECTION is a heading,
-as in "npx mprpc-raft docs cluster exit-codes" or "npx mprpc-raft docs api Clerk".
-PAGE may also be a link from a guide, such as cluster.md#exit-codes.`;
+as in "npx mprpc-raft docs cluster exit-codes". PAGE may also be a link from a
+guide, such as cluster.md#exit-codes, or a name from the API, such as startNode.`;
 
 const notes = `Exit codes: 0 success; 2 usage error.`;
 
@@ -31,13 +31,19 @@ export const command: Command = {
       await terminal.writeOut(`Pages in ${directory}:\n\n${list.join("")}\n${hint}\n`);
       return exitCodes.done;
     }
-    const page = pages.get(name) ?? pages.get(`reference/${name}`);
-    if (page === undefined)
-      throw new UsageError(`unknown page "${name}": "npx mprpc-raft docs" lists them`);
-    await terminal.writeOut(section === undefined ? page : findSection(page, section));
+    await terminal.writeOut(findText(pages, name, section));
     return exitCodes.done;
   },
 };
+
+function findText(pages: ReadonlyMap<string, string>, name: string, section?: string): string {
+  const page =
+    pages.get(name === "CHANGELOG" ? "changelog" : name) ?? pages.get(`reference/${name}`);
+  if (page !== undefined) return section === undefined ? page : findSection(page, section);
+  const api = pages.get("reference/api")!;
+  if (api.includes(`### ${name}\n`)) return findSection(api, name);
+  throw new UsageError(`unknown page "${name}": "npx mprpc-raft docs" lists them`);
+}
 
 /** Returns the pages by name, with the guides first. A guide's name omits its directory. */
 function readPages(directory: string): Map<string, string> {
@@ -45,12 +51,13 @@ function readPages(directory: string): Map<string, string> {
     .filter((file) => file.endsWith(".md") && !file.startsWith(`site${path.sep}`))
     .map((file) => file.replaceAll(path.sep, "/"))
     .sort((a, b) => +b.startsWith("guides/") - +a.startsWith("guides/") || a.localeCompare(b));
-  return new Map(
+  const pages = new Map(
     files.map((file) => [
       file.replaceAll(/^guides\/|\.md$/g, ""),
       readFileSync(path.join(directory, file), "utf8"),
     ]),
   );
+  return pages.set("changelog", readFileSync(resolvePackageFile("CHANGELOG.md"), "utf8"));
 }
 
 /** Returns a section with its subsections. */

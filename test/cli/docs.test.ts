@@ -26,3 +26,10 @@ test("suggests similar sections for an unknown one", async () => {
   expect(code).toBe(2);
   expect(err).toContain("the page has namespaceputifabsent, putifabsentoptions (");
 });
+
+test("prints the changelog, and an entry of the API reference without its page", async () => {
+  expect(await docs("changelog")).toMatch(/^# Changelog/);
+  expect(await docs("../CHANGELOG.md")).toBe(await docs("changelog"));
+  expect(await docs("startNode")).toBe(await docs("api", "startNode"));
+  expect(await runInTerminal(command, ["nothing"])).toMatchObject({ code: 2 });
+});
