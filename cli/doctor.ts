@@ -7,8 +7,14 @@ import { readJobOverview, type ReadRanges } from "../kvserver/api/admin/jobOverv
 import type { JobName, JobOverview } from "../kvserver/api/admin/storeApiTypes.js";
 import { escapeControls, printableJson } from "../lib/escape.js";
 import { getDocsCommand } from "../lib/findings.js";
-import { exitCodes, type Command } from "./commandLine.js";
-import { clusterFlags, parseTimeout, withClerk } from "./openClerk.js";
+import { exitCodes, quoteArgument, type Command } from "./commandLine.js";
+import {
+  clusterFlags,
+  listClusterFlags,
+  parseTimeout,
+  withClerk,
+  type ClusterValues,
+} from "./openClerk.js";
 import { formatIdentity } from "./status.js";
 
 const description = `Queries all nodes and reports each problem with its cause and a suggested fix,
@@ -47,7 +53,7 @@ export function doctorCommand(settings: ClerkSettings): Command<typeof flags> {
       return withClerk(values, terminal, settings, async (clerk) => {
         const nodes = await clerk.status({ ...parseTimeout(values), probe: true });
         const verdict = diagnose(nodes, Date.now());
-        const jobNotes = await readJobNotes(clerk, nodes, parseTimeout(values).timeoutMs);
+        const jobNotes = await readJobNotes(clerk, nodes, values);
         const text =
           values.json === true
             ? `${printableJson({ ...verdict, jobNotes })}\n`
@@ -64,26 +70,35 @@ export function doctorCommand(settings: ClerkSettings): Command<typeof flags> {
 async function readJobNotes(
   clerk: Clerk,
   nodes: readonly NodeStatus[],
-  timeoutMs = jobTimeoutMs,
+  values: ClusterValues,
 ): Promise<string[]> {
   if (!nodes.some(({ status }) => status?.role === "leader")) return [];
+  const { timeoutMs = jobTimeoutMs } = parseTimeout(values);
   const { calls } = getInternals(clerk);
   const options = calls.withSharedDeadline({ timeoutMs });
   const read: ReadRanges = async (reads) =>
     (await calls.read("doctor", { reads }, options)).results;
-  const all = [...(await readJobOverview(read, Date.now()).then(describeJobs, () => []))];
+  const connection = listClusterFlags(values).map(quoteArgument);
+  const all = await readJobOverview(read, Date.now()).then(
+    (jobs) => [...describeJobs(jobs, connection)],
+    () => [],
+  );
   const omitted = all.splice(maxJobNotes).length;
   return omitted === 0 ? all : [...all, `The Jobs tab of the admin UI shows ${omitted} more`];
 }
 
-function* describeJobs({ queues, schedules, isTruncated }: JobOverview): Generator<string> {
+function* describeJobs(
+  { queues, schedules, isTruncated }: JobOverview,
+  connection: readonly string[],
+): Generator<string> {
   if (isTruncated) yield "Only some queues and cron jobs were checked, to limit the load";
   for (const { dead, waiting, workers, delayedError, listCommand, ...queue } of queues) {
     if (waiting > 0 && workers === 0)
       yield `Queue ${quote(queue)} has ${waiting} waiting job${waiting === 1 ? "" : "s"} and no worker`;
     if (delayedError !== null)
       yield `The next delayed job of queue ${quote(queue)} has failed: ${delayedError.split("\n", 1)[0]}`;
-    const advice = listCommand === null ? "" : `. See: ${listCommand}`;
+    const pasted = listCommand?.replace("queue dead", (it) => [it, ...connection].join(" "));
+    const advice = pasted === undefined ? "" : `. See: ${pasted}`;
     if (dead > 0)
       yield `Queue ${quote(queue)} has ${dead} dead letter${dead === 1 ? "" : "s"}${advice}`;
   }

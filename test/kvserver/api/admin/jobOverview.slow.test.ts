@@ -264,6 +264,9 @@ test("doctor mentions jobs that need attention, and keeps its verdict", async ()
       'The last run of cron job "broken" failed: Error: no\\x1bdisk',
       expect.stringMatching(/"hung" failed: .*time/i),
     ]);
+    const withFlag = await outputOf(runInTerminal(doctor, ["-f", env.KV_NODES]));
+    const pasted = /See: npx mprpc-raft queue (.*)/.exec(withFlag)![1]!.split(" ");
+    expect(await runInTerminal(queueCommand, pasted)).toMatchObject({ code: 0 });
   });
 });
 
