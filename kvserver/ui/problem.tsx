@@ -9,7 +9,7 @@ export function Problem({ text }: { readonly text: string }) {
 
 export function LoginAdvice() {
   const { protocol, hostname, origin, pathname } = location;
-  // The command refuses any other URL.
+  // The command rejects any other URL.
   if (protocol === "http:" && isLoopbackName(hostname) && /^[\w./-]+$/.test(pathname))
     return (
       <p>

@@ -166,7 +166,7 @@ export const requestMutants: readonly Mutant[] = [
   },
   {
     name: "follower masks the leader's error",
-    breaks: "a client of a follower receives INTERNAL in place of the leader's refusal",
+    breaks: "a client of a follower receives INTERNAL in place of the leader's rejection",
     layer,
     file: "cluster/replica/forwarding.ts",
     from: "error instanceof RpcError ? error.forward() : error",
