@@ -3,7 +3,7 @@
 import { createContext } from "preact";
 import { useEffect, useState } from "preact/hooks";
 import type { Overview } from "../../cluster/admin/apiTypes.js";
-import { dropToken, getToken, useLogin } from "./login.js";
+import { clearProblem, dropToken, getToken, useLogin } from "./login.js";
 
 /** The event stream or a request is considered dead after this long without a message. */
 const maxSilenceMs = 10_000;
@@ -54,7 +54,8 @@ export function useLive(): Live {
         scheduleReconnect(maxSilenceMs);
         const overview = JSON.parse(data) as Overview;
         setLive({ overview, receivedMs: Date.now(), isLive: true });
-        if (token !== null && overview.needsLink) dropToken(token);
+        if (token !== null && overview.needsLogin) dropToken(token);
+        if (token === null && overview.needsLogin === false) clearProblem();
       });
       source.addEventListener("error", () => {
         clearTimeout(timer);
@@ -78,7 +79,14 @@ export interface PollResult<T> {
   readonly error: string | null;
 }
 
-/** Polls `path`. The previous response is kept while a request is in flight. */
+interface FetchResult<T> extends PollResult<T> {
+  /** True if the node is busy or failing, as opposed to having denied the request or lacking the data. */
+  readonly isTemporary?: boolean;
+}
+
+const noResponse = { value: null, error: "The node is not responding.", isTemporary: true };
+
+/** Polls `path`. The previous response is kept while a request is in flight, and after a temporary failure. */
 export function usePolled<T>(path: string, everyMs: number): PollResult<T> {
   const [result, setResult] = useState<PollResult<T>>({ value: null, error: null });
   const { token } = useLogin();
@@ -88,7 +96,8 @@ export function usePolled<T>(path: string, everyMs: number): PollResult<T> {
     const poll = async (): Promise<void> => {
       const next = await fetchResult<T>(path, stopped.signal);
       if (stopped.signal.aborted) return;
-      setResult((last) => next ?? { ...last, error: "The node is not responding." });
+      const { value, error, isTemporary } = next ?? noResponse;
+      setResult((last) => ({ value: isTemporary ? last.value : value, error }));
       timer = setTimeout(() => void poll(), everyMs);
     };
     void poll();
@@ -104,7 +113,7 @@ export function usePolled<T>(path: string, everyMs: number): PollResult<T> {
 export async function fetchResult<T>(
   path: string,
   signal: AbortSignal,
-): Promise<PollResult<T> | null> {
+): Promise<FetchResult<T> | null> {
   const token = getToken();
   try {
     const response = await fetch(path, {
@@ -112,16 +121,17 @@ export async function fetchResult<T>(
       signal: AbortSignal.any([signal, AbortSignal.timeout(maxSilenceMs)]),
     });
     if (response.ok) return { value: (await response.json()) as T, error: null };
-    const { status, headers } = response;
+    const { status, statusText, headers } = response;
     // A proxy responds in place of a node that is down.
     const isPage = headers.get("content-type")?.startsWith("text/html");
     if (status === 502 || status === 504 || (status === 503 && isPage)) return null;
+    const reason = isPage ? "" : (await response.text()).trim();
     const error =
-      (await response.text()).trim() || `The request failed with HTTP status ${status}.`;
+      reason || `The request failed with HTTP status ${`${status} ${statusText}`.trim()}.`;
     // The node asks for a password, so an administrator exists. The token would take the password's place in the header.
     if (token !== null && headers.has("www-authenticate")) dropToken(token, { isSilent: true });
     else if (token !== null && [401, 403].includes(status) && asksForLink(error)) dropToken(token);
-    return { value: null, error };
+    return { value: null, error, isTemporary: status === 429 || status >= 500 };
   } catch {
     return null;
   }

@@ -6,16 +6,23 @@ import { LiveContext } from "./api.js";
 
 /** Matches a command that connects to the cluster, up to the place for `-f`. */
 const clientCommand =
-  /^npx mprpc-raft (queue \w+|admin link( http\S+)?|(doctor|status|history|member|user)\b.*)/;
+  /^npx mprpc-raft ((queue|kv) \w+|admin link( http\S+)?|(doctor|status|history|member|user)\b.*)/;
+
+interface CommandProps {
+  readonly text: string;
+  /** The placeholders in `text`, as a phrase. */
+  readonly fillIn?: string;
+}
 
 /** Shows a command on its own line, and what it needs besides. */
-export function Command({ text }: { readonly text: string }) {
+export function Command({ text, fillIn }: CommandProps) {
   const { overview } = useContext(LiveContext);
   const target = getTarget(text, overview);
   return (
     <>
       <code class="command">{addTarget(text, overview)}</code>
       <small class="line">
+        {fillIn && `Fill in ${fillIn}, quoted for your shell. `}
         {target === "DATA_DIR" && "Replace DATA_DIR with the dataDir of a running node."}
         {target === "FILE" && "Replace FILE with the config file, or an embedded node's dataDir. "}
         {target !== "DATA_DIR" &&

@@ -43,6 +43,11 @@ export function dropToken(token: string, { isSilent = false } = {}): void {
   announce();
 }
 
+/** Call this if the user has access without a token, for example after entering a password. */
+export function clearProblem(): void {
+  if (login.problem !== null) setLogin({ token: null, problem: null });
+}
+
 function setLogin(next: Login): void {
   login = next;
   if (next.token === null) sessionStorage.removeItem(name);

@@ -2,6 +2,7 @@ import { render } from "preact";
 import { useEffect } from "preact/hooks";
 import type { Overview } from "../../cluster/admin/apiTypes.js";
 import { type Live, LiveContext, useLive } from "./api.js";
+import { manageFocus } from "./focus.js";
 import { Health } from "./health/health.js";
 import { Icon, iconPaths, severityNames } from "./icon.js";
 import { Jobs } from "./jobs/jobs.js";
@@ -76,7 +77,7 @@ function App() {
               {view === "keys" ? (
                 <Keys parameters={route.parameters} />
               ) : view === "jobs" ? (
-                <Jobs isStale={isStale} />
+                <Jobs />
               ) : view === "locks" ? (
                 <Locks isStale={isStale} />
               ) : (
@@ -118,4 +119,5 @@ function useTab(overview: Overview | null, trouble: Trouble): void {
   }, [title, trouble]);
 }
 
+manageFocus();
 render(<App />, document.body);

@@ -41,7 +41,7 @@ export function buildOverview(
     findings: [...findings],
     nodes: raft.members.members.map((member) => ({
       ...toNodeView(member, latest, leader, raft.id),
-      adminUrl: (!isBrief && view.adminUrls.get(member.id)) || null,
+      adminUrl: view.adminUrls.get(member.id) || null,
       links: reachability.getLinks(member.id),
     })),
     rates: {

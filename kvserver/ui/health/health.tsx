@@ -1,8 +1,9 @@
 import type { Forecasts, Overview, TimelineResponse } from "../../../cluster/admin/apiTypes.js";
-import { type Live, usePolled } from "../api.js";
+import { type Live, type PollResult, usePolled } from "../api.js";
 import { Card } from "../card.js";
 import { WithCommands } from "../command.js";
 import { clockTime, span } from "../format.js";
+import { RequestFailure } from "../requestFailure.js";
 import { Connectivity } from "./connectivity.js";
 import { Load } from "./load.js";
 import { Nodes } from "./nodes.js";
@@ -40,10 +41,10 @@ export function Health({ live }: { readonly live: Live }) {
 }
 
 function Details({ overview }: { readonly overview: Overview }) {
-  const timeline = usePolled<TimelineResponse>("api/timeline", slowPollMs).value;
+  const timeline = usePolled<TimelineResponse>("api/timeline", slowPollMs);
   return (
     <>
-      <Load overview={overview} events={timeline?.events ?? []} />
+      <Load overview={overview} events={timeline.value?.events ?? []} />
       <div class="row">
         <div class="stack">
           <ForecastList nowMs={overview.nowMs} />
@@ -56,14 +57,15 @@ function Details({ overview }: { readonly overview: Overview }) {
 }
 
 function ForecastList({ nowMs }: { readonly nowMs: number }) {
-  const forecasts = usePolled<Forecasts>("api/forecast", slowPollMs).value?.forecasts;
-  const ahead = forecasts?.flatMap(({ atMs, ...rest }) =>
+  const result = usePolled<Forecasts>("api/forecast", slowPollMs);
+  const ahead = result.value?.forecasts.flatMap(({ atMs, ...rest }) =>
     atMs === null ? [] : [{ ...rest, leftMs: atMs - nowMs }],
   );
   const soon = ahead?.filter(({ leftMs }) => leftMs < soonDays * dayMs);
   const next = ahead?.[0];
   return (
     <Card title="Expiry and capacity forecast">
+      <RequestFailure {...result} />
       {soon?.length === 0 && (
         <p class="quiet">
           Nothing is expected within {soonDays} days.{" "}
@@ -94,17 +96,19 @@ function ForecastList({ nowMs }: { readonly nowMs: number }) {
 
 interface RecentEventsProps {
   readonly nowMs: number;
-  readonly timeline: TimelineResponse | null;
+  readonly timeline: PollResult<TimelineResponse>;
 }
 
 function RecentEvents({ nowMs, timeline }: RecentEventsProps) {
+  const events = timeline.value?.events;
   const when = (atMs: number) =>
     nowMs - atMs < dayMs ? clockTime(atMs) : `${span(nowMs - atMs)} ago`;
   return (
     <Card title="Recent events" note="newest first">
-      {timeline?.events.length === 0 && <p class="quiet">No events since this node started.</p>}
+      <RequestFailure {...timeline} />
+      {events?.length === 0 && <p class="quiet">No events since this node started.</p>}
       <ul class="entries">
-        {timeline?.events.slice(0, entriesShown).map(({ atMs, text, history }) => {
+        {events?.slice(0, entriesShown).map(({ atMs, text, history }) => {
           const times = history?.count === 1 ? "began" : `${history?.count} times, first`;
           const iso = new Date(atMs).toISOString();
           return (

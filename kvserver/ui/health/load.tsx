@@ -9,6 +9,7 @@ import type {
 import { usePolled } from "../api.js";
 import { Card } from "../card.js";
 import { clockTime, count, latency } from "../format.js";
+import { RequestFailure } from "../requestFailure.js";
 import { Graph } from "./graph.js";
 
 const pollMs = 5000;
@@ -40,7 +41,8 @@ interface LoadProps {
  * dominant stage is easy to spot.
  */
 export function Load({ overview, events }: LoadProps) {
-  const points = usePolled<Series>("api/series", pollMs).value?.points ?? [];
+  const series = usePolled<Series>("api/series", pollMs);
+  const points = series.value?.points ?? [];
   const [chosen, choose] = useState<number | null>(null);
   const past = chosen === null ? undefined : points[chosen];
   const shown: Moment = past ?? { ...overview, ...overview.rates };
@@ -58,6 +60,7 @@ export function Load({ overview, events }: LoadProps) {
   return (
     <div class="row">
       <Card title="Write latency" note={period}>
+        <RequestFailure {...series} />
         <table
           class="load"
           tabIndex={0}
@@ -100,6 +103,7 @@ export function Load({ overview, events }: LoadProps) {
         {elections.length > 0 && <p class="legend">Dashed lines mark leader elections.</p>}
       </Card>
       <Card title="Requests" note={period} class="rates">
+        <RequestFailure {...series} />
         {Object.entries(rates).map(([title, of]) => (
           <div key={title}>
             <p class="quiet">{title} per second</p>

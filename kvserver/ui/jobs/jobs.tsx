@@ -1,5 +1,6 @@
 import type { RenderableProps } from "preact";
 import type {
+  DeadLetterView,
   JobName,
   JobOverview,
   QueueView,
@@ -8,23 +9,26 @@ import type {
 import { usePolled } from "../api.js";
 import { Card } from "../card.js";
 import { Command } from "../command.js";
+import { type Expansion, type ShownItem, useExpanded } from "../expanded.js";
 import { count, counted, span } from "../format.js";
 import { Problem } from "../problem.js";
+import { RequestFailure } from "../requestFailure.js";
 import { Table } from "../table.js";
 
 const pollMs = 5000;
 /** Allows for the time that it takes to start a tick, and for clock skew. */
 const overdueAfterMs = 10_000;
 
-export function Jobs({ isStale }: { readonly isStale: boolean }) {
+export function Jobs() {
   const { value, error } = usePolled<JobOverview>("api/jobs", pollMs);
   if (value === null)
     return error === null ? <p class="quiet">Loading…</p> : <Problem text={error} />;
   const { queues, schedules, nowMs, isTruncated, showsAll } = value;
   const isComplete = showsAll && !isTruncated;
+  const withDeadLetters = queues.filter(({ dead }) => dead > 0);
   return (
     <div class="stack jobs">
-      {error !== null && !isStale && <p class="trouble">{error} The data below is stale.</p>}
+      <RequestFailure value={value} error={error} />
       {!showsAll && <p class="quiet">Only the queues and schedules that you may read are shown.</p>}
       {isTruncated && <p class="trouble">The lists were truncated to limit the node's load.</p>}
       <Card title="Queues">
@@ -33,16 +37,18 @@ export function Jobs({ isStale }: { readonly isStale: boolean }) {
           ifEmpty={isComplete ? "No queue has jobs or workers." : "None to show."}
           rows={queues.map((queue) => toQueueRow(queue, nowMs))}
         />
-        {queues.map(
-          (it) =>
-            it.delayedError && (
-              <Failure
-                key={getTitle(it)}
-                title={`Next retry in ${getTitle(it)}`}
-                error={it.delayedError}
-              />
-            ),
-        )}
+        <div data-list>
+          {queues.map(
+            (it) =>
+              it.delayedError && (
+                <Failure
+                  key={getTitle(it)}
+                  title={`Next retry in ${getTitle(it)}`}
+                  error={it.delayedError}
+                />
+              ),
+          )}
+        </div>
       </Card>
       <Card title="Schedules">
         <Table
@@ -50,12 +56,19 @@ export function Jobs({ isStale }: { readonly isStale: boolean }) {
           ifEmpty={isComplete ? "No cron jobs." : "None to show."}
           rows={schedules.map((schedule) => toScheduleRow(schedule, nowMs))}
         />
-        {schedules.map(
-          (it) => it.error && <Failure key={getTitle(it)} title={getTitle(it)} error={it.error} />,
-        )}
+        <div data-list>
+          {schedules.map(
+            (it) =>
+              it.error && <Failure key={getTitle(it)} title={getTitle(it)} error={it.error} />,
+          )}
+        </div>
       </Card>
-      {queues.map(
-        (it) => it.dead > 0 && <DeadLetters key={getTitle(it)} queue={it} nowMs={nowMs} />,
+      {withDeadLetters.length > 0 && (
+        <div class="stack" data-list>
+          {withDeadLetters.map((it) => (
+            <DeadLetters key={getTitle(it)} queue={it} nowMs={nowMs} />
+          ))}
+        </div>
       )}
     </div>
   );
@@ -101,23 +114,45 @@ function formatNextRun(leftMs: number) {
   return <span class="badge warning">{span(-leftMs)} late</span>;
 }
 
-function DeadLetters({ queue, nowMs }: { readonly queue: QueueView; readonly nowMs: number }) {
+interface DeadLettersProps {
+  readonly queue: QueueView;
+  readonly nowMs: number;
+}
+
+function DeadLetters({ queue, nowMs }: DeadLettersProps) {
   const { deadLetters, dead, listCommand } = queue;
+  const isComplete = dead <= deadLetters.length;
+  const shown = useExpanded(deadLetters, ({ id }) => id, isComplete);
   return (
     <Card title={`Dead letters of ${getTitle(queue)}`} note="newest first">
-      {deadLetters.map(({ id, failedMs, attempts, error, message, retryCommand }) => (
-        <Failure key={id} title={id} error={error ?? "(corrupt record)"} message={message}>
-          It failed {span(nowMs - failedMs)} ago, in attempt {count(attempts)}. To retry it:
-          <QueueCommand text={retryCommand} queue={queue} action="retry" operands="QUEUE ID" />
-        </Failure>
+      {shown.map((it) => (
+        <DeadLetter key={it.item.id} {...it} queue={queue} nowMs={nowMs} />
       ))}
-      {dead > deadLetters.length && (
+      {!isComplete && (
         <p class="quiet">
-          Showing {deadLetters.length} of {count(dead)}. To list all:
+          Showing {shown.length} of {count(dead)}. To list all:
           <QueueCommand text={listCommand} queue={queue} action="dead" operands="QUEUE" />
         </p>
       )}
     </Card>
+  );
+}
+
+function DeadLetter({
+  item,
+  expansion,
+  isDisplaced,
+  queue,
+  nowMs,
+}: ShownItem<DeadLetterView> & DeadLettersProps) {
+  const { id, failedMs, attempts, error, message, retryCommand } = item;
+  return (
+    <Failure title={id} error={error ?? "(corrupt record)"} message={message} expansion={expansion}>
+      It failed {span(nowMs - failedMs)} ago, in attempt {count(attempts)}.{" "}
+      {isDisplaced && "It is no longer among the newest, and may have been retried or discarded. "}
+      To retry it:
+      <QueueCommand text={retryCommand} queue={queue} action="retry" operands="QUEUE ID" />
+    </Failure>
   );
 }
 
@@ -134,14 +169,10 @@ function QueueCommand({ text, queue, action, operands }: QueueCommandProps) {
   if (text !== null) return <Command text={text} />;
   const flag = queue.namespace === "" ? "" : "--namespace PREFIX ";
   return (
-    <>
-      <Command text={`npx mprpc-raft queue ${action} ${flag}-- ${operands}`} />
-      <small class="line">
-        Fill in {flag && "PREFIX, "}
-        {operands.replace(" ", " and ")}, quoted for your shell. Shells differ in how to quote some
-        of these characters.
-      </small>
-    </>
+    <Command
+      text={`npx mprpc-raft queue ${action} ${flag}-- ${operands}`}
+      fillIn={`${flag && "PREFIX, "}${operands.replace(" ", " and ")}`}
+    />
   );
 }
 
@@ -150,12 +181,13 @@ interface FailureProps {
   readonly error: string;
   /** The start of a dead letter's message. */
   readonly message?: string | null;
+  readonly expansion?: Expansion;
 }
 
 /** Shows the first line of an error, and expands to its stack. */
-function Failure({ title, error, message, children }: RenderableProps<FailureProps>) {
+function Failure({ title, error, message, expansion, children }: RenderableProps<FailureProps>) {
   return (
-    <details>
+    <details {...expansion}>
       <summary>
         <span class="failed">{title}</span>: <span class="trouble">{error.split("\n", 1)}</span>
         {message && <code class="message">{message}</code>}

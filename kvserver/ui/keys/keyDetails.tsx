@@ -1,11 +1,13 @@
 import { useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
 import { maxListed, type KeyVersion, type KeyView } from "../../api/admin/storeApiTypes.js";
 import { usePolled } from "../api.js";
+import { Command } from "../command.js";
+import { type Expansion, useExpanded } from "../expanded.js";
+import { isVisible } from "../focus.js";
 import { bytes, count, span } from "../format.js";
+import { RequestFailure } from "../requestFailure.js";
 import { decodeKey, maxQueryLength } from "./base64.js";
 import { formatJson } from "./json.js";
-import { isFocusLost, isVisible } from "./place.js";
-import { RequestFailure } from "./requestFailure.js";
 
 const pollMs = 2000;
 
@@ -23,7 +25,7 @@ export function KeyDetails({ keyBase64, backLink }: KeyDetailsProps) {
     back.current!.focus();
   }, []);
   return (
-    <section class="card key" aria-label="Selected key" tabIndex={-1}>
+    <section class="card key" aria-label="Selected key">
       <a ref={back} class="back" href={backLink}>
         ← Back to the list
       </a>
@@ -31,10 +33,15 @@ export function KeyDetails({ keyBase64, backLink }: KeyDetailsProps) {
         <code>{decodeKey(keyBase64)}</code>
       </h2>
       {keyBase64.length > maxQueryLength ? (
-        <p class="trouble">
-          This key has {count(Math.floor((keyBase64.length * 3) / 4))} bytes, which is too long for
-          the URL of a request. Read its value with <code>npx mprpc-raft kv get</code>.
-        </p>
+        <>
+          <p class="trouble">
+            This key has {count(Math.floor((keyBase64.length * 3) / 4))} bytes, which is too long
+            for the URL of a request. Read its value with this command.
+          </p>
+          <p>
+            <Command text="npx mprpc-raft kv get -- KEY" fillIn="KEY" />
+          </p>
+        </>
       ) : (
         <Details keyBase64={keyBase64} />
       )}
@@ -44,17 +51,12 @@ export function KeyDetails({ keyBase64, backLink }: KeyDetailsProps) {
 
 function Details({ keyBase64 }: { readonly keyBase64: string }) {
   const { value: view, error } = usePolled<KeyView>(`api/key?key=${keyBase64}`, pollMs);
-  useLayoutEffect(() => {
-    // An update may have removed the focused value.
-    if (isFocusLost(".value, details"))
-      document.querySelector<HTMLElement>(".key")!.focus({ preventScroll: true });
-  }, [view]);
   return (
     <>
-      <RequestFailure error={error} hasData={view !== null} />
+      <RequestFailure value={view} error={error} />
       {view === null && error === null && <p class="quiet">Loading…</p>}
       {view !== null && (
-        <div class={error === null ? "" : "stale"}>
+        <div>
           <Current view={view} />
           <History view={view} />
         </div>
@@ -92,15 +94,18 @@ function Current({ view }: { readonly view: KeyView }) {
 function History({ view }: { readonly view: KeyView }) {
   const { history } = view;
   const older = history?.filter(({ revision }) => view.value === null || revision < view.revision);
+  const shown = useExpanded(older ?? [], ({ revision }) => revision);
   return (
     <>
       <h3>Previous values</h3>
-      {older?.map((one) => (
-        <Version key={one.revision} version={one} />
-      ))}
+      <div data-list>
+        {shown.map(({ item, expansion }) => (
+          <Version key={item.revision} version={item} expansion={expansion} />
+        ))}
+      </div>
       <p class="quiet">
         {older === undefined && "Unavailable: the node is busy."}
-        {older?.length === 0 && "None. "}
+        {older !== undefined && shown.length === 0 && "None. "}
         {history?.length === maxListed.versions &&
           `Only the latest ${maxListed.versions} versions are shown. `}
         {view.historyFloor > 1 &&
@@ -110,10 +115,15 @@ function History({ view }: { readonly view: KeyView }) {
   );
 }
 
-function Version({ version: { revision, value, isTruncated } }: { readonly version: KeyVersion }) {
+interface VersionProps {
+  readonly version: KeyVersion;
+  readonly expansion: Expansion;
+}
+
+function Version({ version: { revision, value, isTruncated }, expansion }: VersionProps) {
   if (value === null) return <p class="deleted">Deleted at revision {count(revision)}</p>;
   return (
-    <details>
+    <details {...expansion}>
       <summary>
         <span class="quiet">Revision {count(revision)}</span>{" "}
         {value === "" ? "(empty)" : <code>{showReturns(value.slice(0, 200))}</code>}

@@ -1,4 +1,3 @@
-import { useLayoutEffect, useRef } from "preact/hooks";
 import {
   keyDelimiters,
   type KeyEntry,
@@ -6,13 +5,15 @@ import {
   type NamedPrefix,
 } from "../../api/admin/storeApiTypes.js";
 import { usePolled } from "../api.js";
+import { Command } from "../command.js";
+import { getRows } from "../focus.js";
 import { bytes, counted } from "../format.js";
 import { Icon } from "../icon.js";
+import { RequestFailure } from "../requestFailure.js";
 import { linkTo } from "../route.js";
 import { decodeKey, maxQueryLength } from "./base64.js";
 import { KeyDetails } from "./keyDetails.js";
-import { isFocusLost, savePlace, usePlace } from "./place.js";
-import { RequestFailure } from "./requestFailure.js";
+import { savePlace, usePlace } from "./place.js";
 import { Search } from "./search.js";
 import { useSizes } from "./sizes.js";
 
@@ -23,15 +24,19 @@ type Place = Readonly<Record<"prefix" | "after", string | null>>;
 
 /** Maps the link to a page to the link to the page before it, because the API pages only forward. */
 const previousPages = new Map<string, string>();
+/** Maps a prefix to the link to its last visited page, to which a breadcrumb leads back. */
+const lastPages = new Map<string, string>();
 
 /** The key browser. The prefix and the selected key are stored in the URL, so the back button works. */
 export function Keys({ parameters }: { readonly parameters: URLSearchParams }) {
   const place = { prefix: parameters.get("prefix"), after: parameters.get("after") };
   const key = parameters.get("key");
   const query = linkTo("", place).slice(1);
+  const link = linkTo("keys", place);
+  lastPages.set(place.prefix ?? "", link);
   return (
     <div class={key ? "keys open" : "keys"}>
-      <section class="card tree" aria-label="Keys" onClick={savePlace}>
+      <section class="card tree" aria-label="Keys" onClick={(event) => savePlace(event, link)}>
         <Search shown={decodeKey(place.prefix ?? "")} />
         {query.length > maxQueryLength ? (
           <TooLong />
@@ -40,7 +45,7 @@ export function Keys({ parameters }: { readonly parameters: URLSearchParams }) {
         )}
       </section>
       {key ? (
-        <KeyDetails key={key} keyBase64={key} backLink={linkTo("keys", place)} />
+        <KeyDetails key={key} keyBase64={key} backLink={link} />
       ) : (
         <p class="placeholder">Select a key to see its value and its history.</p>
       )}
@@ -51,10 +56,13 @@ export function Keys({ parameters }: { readonly parameters: URLSearchParams }) {
 function TooLong() {
   return (
     <>
-      <Breadcrumbs segments={[]} needsFocus />
+      <Breadcrumbs segments={[]} />
       <p class="trouble">
         This list starts at a key that is too long for the URL of a request. Search for another
-        prefix, or use <code>npx mprpc-raft kv list</code>.
+        prefix, or list the keys with this command.
+      </p>
+      <p>
+        <Command text="npx mprpc-raft kv list -- PREFIX" fillIn="PREFIX" />
       </p>
     </>
   );
@@ -72,24 +80,21 @@ function Listing({ path, place, selected }: ListingProps) {
   const link = linkTo("keys", place);
   const previous = previousPages.get(link);
   const next = page?.afterBase64 && linkTo("keys", { ...place, after: page.afterBase64 });
-  const hasNoRows = page === null ? error !== null : page.entries.length === 0;
   return (
     <>
-      <Breadcrumbs segments={page?.breadcrumbs ?? []} needsFocus={hasNoRows} />
-      <RequestFailure error={error} hasData={page !== null} />
+      <Breadcrumbs segments={page?.breadcrumbs ?? []} />
+      <RequestFailure value={page} error={error} />
       {page === null && error === null && <p class="quiet">Loading…</p>}
       {page?.readableRanges && <ReadableRanges ranges={page.readableRanges} />}
       {place.after && (
-        <p>
+        <p class="previous">
           <a href={previous ?? linkTo("keys", { prefix: place.prefix })}>
             {previous ? "Previous keys" : "First keys"}
           </a>
         </p>
       )}
       {page?.entries.length === 0 && <p class="quiet">No readable keys with this prefix.</p>}
-      {page && !hasNoRows && (
-        <Entries page={page} place={place} selected={selected} isStale={error !== null} />
-      )}
+      {page && page.entries.length > 0 && <Entries page={page} place={place} selected={selected} />}
       {next && (
         <p class="more">
           <a href={next} onClick={() => previousPages.set(next, link)}>
@@ -101,24 +106,17 @@ function Listing({ path, place, selected }: ListingProps) {
   );
 }
 
-interface BreadcrumbsProps {
-  readonly segments: readonly NamedPrefix[];
-  /** Set if there is no row to take a lost focus. */
-  readonly needsFocus: boolean;
-}
-
-function Breadcrumbs({ segments, needsFocus }: BreadcrumbsProps) {
-  const nav = useRef<HTMLElement>(null);
-  useLayoutEffect(() => {
-    if (needsFocus && isFocusLost()) nav.current!.querySelector("a")!.focus();
-  });
+function Breadcrumbs({ segments }: { readonly segments: readonly NamedPrefix[] }) {
   return (
-    <nav ref={nav} aria-label="Breadcrumb">
+    <nav aria-label="Breadcrumb">
       <ol class="breadcrumbs">
         {[{ name: "All keys", prefixBase64: "" }, ...segments].map(({ name, prefixBase64 }, at) => (
           <li key={prefixBase64}>
             <a
-              href={linkTo("keys", { prefix: prefixBase64 })}
+              href={
+                (at < segments.length && lastPages.get(prefixBase64)) ||
+                linkTo("keys", { prefix: prefixBase64 })
+              }
               aria-current={at === segments.length ? "location" : undefined}
             >
               {name}
@@ -134,12 +132,10 @@ interface EntriesProps {
   readonly page: KeyPage;
   readonly place: Place;
   readonly selected: string | null;
-  readonly isStale: boolean;
 }
 
-function Entries({ page, place, selected, isStale }: EntriesProps) {
-  const list = useRef<HTMLUListElement>(null);
-  const handlers = usePlace(list, selected);
+function Entries({ page, place, selected }: EntriesProps) {
+  usePlace(selected);
   const { entries, resume } = useSizes(page.entries);
   const lastDelimiter = Math.max(...keyDelimiters.map((it) => page.prefix.lastIndexOf(it)));
   const parent = page.prefix.slice(0, lastDelimiter + 1);
@@ -150,7 +146,7 @@ function Entries({ page, place, selected, isStale }: EntriesProps) {
       : linkTo("keys", { ...place, key: entry.keyBase64 });
   return (
     <>
-      <ul ref={list} class={isStale ? "rows stale" : "rows"} {...handlers}>
+      <ul class="rows" data-list onKeyDown={leaveUpward}>
         {entries.map((entry) => {
           const { kind, name } = entry;
           const bound = kind === "prefix" && entry.afterBase64 !== null ? "≥ " : "";
@@ -160,7 +156,6 @@ function Entries({ page, place, selected, isStale }: EntriesProps) {
               <a
                 href={linkFor(entry)}
                 data-row={row}
-                tabIndex={-1}
                 aria-current={row === selected ? "true" : undefined}
               >
                 <Icon name={kind === "prefix" ? "folder" : "key"} />
@@ -182,17 +177,25 @@ function Entries({ page, place, selected, isStale }: EntriesProps) {
   );
 }
 
+/** The Up key leads from the first row to the search field. */
+function leaveUpward(event: KeyboardEvent): void {
+  const [first] = getRows(event.currentTarget as Element);
+  if (event.key !== "ArrowUp" || event.target !== first) return;
+  event.preventDefault();
+  document.querySelector<HTMLElement>(".tree input")!.focus();
+}
+
 function ReadableRanges({ ranges }: { readonly ranges: NonNullable<KeyPage["readableRanges"]> }) {
   return (
-    <p class="quiet">
+    <p class="quiet" data-list>
       {ranges.length === 0 ? "You have no read permission for any key." : "You may read "}
       {ranges.map(({ name, prefixBase64 }, at) => (
-        <>
+        <span key={name}>
           {at > 0 && ", "}
           <a href={linkTo("keys", { prefix: prefixBase64 })}>
             <code>{name}</code>
           </a>
-        </>
+        </span>
       ))}
     </p>
   );

@@ -1,48 +1,29 @@
 /** Keeps the user's place in the key list: the focused row and the scroll position. */
 
-import type { RefObject } from "preact";
-import { useLayoutEffect, useRef } from "preact/hooks";
+import { useLayoutEffect } from "preact/hooks";
+import { getRows, getTabStop, isVisible, setTabStop } from "../focus.js";
 
-/** Stored in the history entry that the user leaves, so that only going back or reloading restores it. */
+/** Stored in the history entry that the user leaves, so that going back or reloading restores it. */
 interface SavedPlace {
   readonly row: string | undefined;
   readonly scrollY: number;
 }
 
-const rowSteps: Readonly<Record<string, number>> = {
-  ArrowDown: 1,
-  ArrowUp: -1,
-  PageDown: 15,
-  PageUp: -15,
-  End: Infinity,
-  Home: -Infinity,
-};
-
-let lastFocused: Element | null = null;
+/** The same places by the link to their page, for the links that lead back. */
+const leftPlaces = new Map<string, SavedPlace>();
+/** The last link that was followed, if it leads back. */
+let returnLink: string | null = null;
 /** Set while the list that is to get the focus is still loading. */
 let isListAwaited = false;
 
-addEventListener("focusin", ({ target }) => {
-  lastFocused = target as Element;
-  isListAwaited = false;
-});
+addEventListener("focusin", stopAwaitingList);
 
-export function isVisible(element: Element): boolean {
-  return element.getClientRects().length > 0;
-}
-
-/** Whether the focused element, which must be within `selector`, has been removed or hidden. */
-export function isFocusLost(selector = "*"): boolean {
-  if (!lastFocused?.closest(selector) || isVisible(lastFocused)) return false;
-  return [document.body, lastFocused].includes(document.activeElement!);
-}
-
-function getRows(): HTMLElement[] {
-  return [...document.querySelectorAll<HTMLElement>(".rows a")];
+function findList(): HTMLElement | null {
+  return document.querySelector(".rows");
 }
 
 export function focusList(): void {
-  const [first] = getRows();
+  const [first] = getRows(findList());
   if (first) first.focus();
   else isListAwaited = true;
 }
@@ -51,59 +32,34 @@ export function stopAwaitingList(): void {
   isListAwaited = false;
 }
 
-/** Call this before a link is followed. */
-export function savePlace({ target }: Event): void {
+/** Call this before a link on the page `pageLink` is followed. */
+export function savePlace({ target }: Event, pageLink: string): void {
   const link = (target as Element).closest("a");
   if (link === null) return;
   // The links below the list lead on from its last row.
-  const row = link.closest(".more") ? getRows().at(-1) : link;
-  history.replaceState({ row: row?.dataset.row, scrollY } satisfies SavedPlace, "");
+  const row = link.closest(".more") ? getRows(findList()).at(-1) : link;
+  const place: SavedPlace = { row: row?.dataset.row, scrollY };
+  history.replaceState(place, "");
+  leftPlaces.set(pageLink, place);
+  returnLink = link.closest(".breadcrumbs, .previous") ? link.hash : null;
 }
 
-/** Makes the rows of `list` one tab stop, with arrow keys. Returns the list's event handlers. */
-export function usePlace(list: RefObject<HTMLElement | null>, selected: string | null) {
-  const current = useRef<{ row: HTMLElement; index: number } | null>(null);
-  const setCurrent = (row: HTMLElement): void => {
-    if (current.current) current.current.row.tabIndex = -1;
-    row.tabIndex = 0;
-    current.current = { row, index: getRows().indexOf(row) };
-  };
-
-  // After a navigation, go to the saved row, to the selected key, or to the top of a new list.
+/** After a navigation, goes to the saved row, to the selected key, or to the top of a new list. */
+export function usePlace(selected: string | null): void {
   useLayoutEffect(() => {
-    const saved = history.state as SavedPlace | null;
+    const list = findList()!;
+    const left = returnLink === location.hash ? leftPlaces.get(returnLink) : undefined;
+    const saved = (history.state as SavedPlace | null) ?? left;
+    returnLink = null;
     const wanted = saved?.row ?? selected;
-    const row = getRows().find(({ dataset }) => dataset.row === wanted) ?? current.current?.row;
-    const hasFocus = list.current!.contains(document.activeElement);
-    if (row) setCurrent(row);
-    if (!isVisible(list.current!)) return;
+    const row = getRows(list).find(({ dataset }) => dataset.row === wanted) ?? getTabStop(list);
+    const hasFocus = list.contains(document.activeElement);
+    if (row) setTabStop(list, row);
+    if (!isVisible(list)) return;
     if (saved) scrollTo(0, saved.scrollY);
     else if (!row) scrollTo(0, 0);
     else row.scrollIntoView({ block: hasFocus ? "nearest" : "center" });
     if (hasFocus) row?.focus({ preventScroll: true });
+    if (isListAwaited) focusList();
   }, [selected]);
-
-  // Any update may have removed the current row or the focused element.
-  useLayoutEffect(() => {
-    if (!current.current?.row.isConnected) {
-      const rows = getRows();
-      setCurrent(rows[current.current?.index ?? 0] ?? rows.at(-1)!);
-    }
-    if (isListAwaited || isFocusLost()) current.current!.row.focus({ preventScroll: true });
-  });
-
-  return {
-    onKeyDown: moveFocus,
-    onFocusIn: ({ target }: Event) => setCurrent(target as HTMLElement),
-  };
-}
-
-function moveFocus(event: KeyboardEvent): void {
-  const step = rowSteps[event.key];
-  if (step === undefined || event.altKey || event.ctrlKey || event.metaKey) return;
-  event.preventDefault();
-  const rows = getRows();
-  const index = rows.indexOf(event.target as HTMLElement) + step;
-  if (index < 0 && step === -1) document.querySelector<HTMLElement>(".tree input")!.focus();
-  else rows[Math.max(0, Math.min(index, rows.length - 1))]!.focus();
 }

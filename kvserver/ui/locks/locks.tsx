@@ -8,6 +8,7 @@ import { usePolled } from "../api.js";
 import { Card } from "../card.js";
 import { count, span } from "../format.js";
 import { Problem } from "../problem.js";
+import { RequestFailure } from "../requestFailure.js";
 import { Table } from "../table.js";
 
 const pollMs = 2000;
@@ -37,7 +38,7 @@ export function Locks({ isStale }: { readonly isStale: boolean }) {
     isStale || error !== null ? "unknown" : span(leftMs);
   return (
     <div class="stack">
-      {error !== null && !isStale && <p class="trouble">{error} The data below is stale.</p>}
+      <RequestFailure value={value} error={error} />
       {!showsAll && <p class="quiet">Only your own leases and watchers are shown.</p>}
       {value.omittedCount > 0 && (
         <p class="trouble">

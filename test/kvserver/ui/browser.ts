@@ -43,3 +43,7 @@ export async function openPage(
   await page.goto(address);
   return { page, warnings };
 }
+
+export async function press(page: Page, ...keys: string[]): Promise<void> {
+  for (const key of keys) await page.keyboard.press(key);
+}

@@ -1,22 +1,17 @@
-import { execFile } from "node:child_process";
 import { randomBytes } from "node:crypto";
-import { promisify } from "node:util";
+import { Readable } from "node:stream";
 import type { Browser, Page } from "playwright-core";
 import { afterAll, afterEach, beforeAll, describe, expect, test } from "vitest";
 import { Queue } from "../../../clerk/recipes/index.js";
+import { command as user } from "../../../cli/user.js";
 import { createAdminToken } from "../../../cluster/admin/http/adminTokens.js";
+import { AccessMethods } from "../../../proto/index.js";
 import { getAdminLink } from "../../support/adminLink.js";
 import { eventually } from "../../support/eventually.js";
 import { startNodes, startProcesses } from "../../support/fixtures.js";
-import { mprpcScript } from "../../support/processCluster.js";
+import { runInTerminal } from "../../support/terminal.js";
 import { chromiumPath, openPage, startBrowser } from "./browser.js";
-
-/** Runs a command of the page in a shell without any `KV_` variable. */
-async function paste(command: string): Promise<string> {
-  const script = `npx() { shift; "$NODE" "$CLI" "$@"; }; ${command}`;
-  const env = { NODE: process.execPath, CLI: mprpcScript };
-  return (await promisify(execFile)("/bin/sh", ["-c", script], { env })).stdout;
-}
+import { paste } from "./paste.js";
 
 async function expectToFit(page: Page): Promise<void> {
   for (const width of [320, 1280]) {
@@ -66,6 +61,41 @@ describe.skipIf(chromiumPath === null)("the admin UI in an incident", () => {
     await page.getByRole("heading", { name: "The data below may be stale" }).waitFor();
     await row.getByRole("cell", { name: "unknown" }).waitFor();
     await expectToFit(page);
+    // The link disappears with its banner.
+    await page.getByRole("status").getByRole("link", { name: "Health" }).press("Enter");
+    await page.locator("main:focus").waitFor();
+  });
+
+  test("a user who may read only some keys gets the links and the warning too", async () => {
+    const cluster = await startNodes(3, { adminPort: -1 });
+    for (const name of ["ada", "root"])
+      await cluster.call(AccessMethods.Change, {
+        set_user: { name, admin: name === "root" },
+        add_secret: { user: name, id: Uint8Array.of(1), password: "secret" },
+      });
+    const [own, other] = [0, 1].map((id) => `http://127.0.0.1:${cluster.node(id).adminPort}/`);
+    const httpCredentials = { username: "ada", password: "secret" };
+    const { page } = await openPage(browser, `${own}#locks`, { httpCredentials });
+    await page.getByText("Only your own leases").waitFor();
+    await Promise.all([cluster.stop(1), cluster.stop(2)]);
+    await page.getByRole("heading", { name: "The data below may be stale" }).waitFor();
+    expect(await page.locator(`a[href="${other}#locks"]`).count()).toBe(1);
+  });
+
+  test("a password ends the notice of an expired link", async () => {
+    const secret = randomBytes(32).toString("hex");
+    const cluster = await startNodes(1, { adminPort: -1 }, { secret });
+    const created = await runInTerminal(user, ["set", "root", "--admin", "--password"], {
+      env: { KV_NODES: cluster.nodesFile, KV_SECRET: secret },
+      stdin: Readable.from([Buffer.from("root's password\n")]),
+    });
+    expect(created.code).toBe(0);
+    const url = `http://127.0.0.1:${cluster.node(0).adminPort}/`;
+    const httpCredentials = { username: "root", password: "root's password" };
+    const token = createAdminToken(secret, Date.now());
+    const { page } = await openPage(browser, `${url}#token=${token}`, { httpCredentials });
+    await page.getByRole("heading", { name: "Healthy" }).waitFor();
+    expect(await page.getByText("Your login has expired").count()).toBe(0);
   });
 
   test.each([true, false])("Health outlasts a login (with a secret: %s)", async (hasSecret) => {

@@ -3,7 +3,8 @@ import { afterAll, afterEach, beforeAll, describe, expect, test } from "vitest";
 import { getAdminLink } from "../../support/adminLink.js";
 import { freePorts } from "../../support/freePorts.js";
 import { InProcessCluster } from "../../support/inProcessCluster.js";
-import { chromiumPath, openPage, startBrowser } from "./browser.js";
+import { chromiumPath, openPage, press, startBrowser } from "./browser.js";
+import { paste } from "./paste.js";
 
 const base64 = (text: string): string => Buffer.from(text).toString("base64url");
 const long = "z".repeat(20_000);
@@ -18,10 +19,6 @@ const getRow = (page: Page, name: string) => page.locator(".rows a", { hasText: 
 const expectFocus = (page: Page, text: string) =>
   page.locator("a:focus", { hasText: text }).waitFor();
 const getScroll = (page: Page) => page.evaluate<number>("scrollY");
-
-async function press(page: Page, ...keys: string[]): Promise<void> {
-  for (const key of keys) await page.keyboard.press(key);
-}
 
 async function expectInView(page: Page, selector: string): Promise<void> {
   const { y, height } = (await page.locator(selector).first().boundingBox())!;
@@ -101,7 +98,19 @@ describe.skipIf(chromiumPath === null)("the key browser", () => {
     await expectInView(page, "a:focus");
     await page.getByRole("link", { name: "More keys" }).click();
     await page.getByRole("link", { name: "Previous keys" }).click();
-    await expectFocus(page, "k100");
+    await expectFocus(page, "k299");
+    await expectInView(page, "a:focus");
+  });
+
+  test("a breadcrumb leads back to the place that was left", async () => {
+    const page = await open("many/");
+    await getRow(page, "k250/").focus();
+    const scroll = await getScroll(page);
+    await press(page, "Enter");
+    await expectFocus(page, "inner");
+    await page.getByRole("link", { name: "many/" }).press("Enter");
+    await expectFocus(page, "k250/");
+    expect(await getScroll(page)).toBe(scroll);
   });
 
   test("on a phone, moves between a row and its details", async () => {
@@ -122,7 +131,7 @@ describe.skipIf(chromiumPath === null)("the key browser", () => {
     const page = await open("brief/", "brief/a");
     await page.locator("pre").focus();
     await clerk.delete("brief/a");
-    await page.locator(".key:focus").waitFor();
+    await page.locator(".key summary:focus").waitFor();
     await press(page, "Shift+Tab");
     await page.locator(".rows li:only-child a:focus").waitFor();
     expect(await page.locator(".rows a:focus code").textContent()).toBe("b");
@@ -151,8 +160,12 @@ describe.skipIf(chromiumPath === null)("the key browser", () => {
     await page.getByText("This key has 20,009 bytes").waitFor();
     await getRow(page, "k301").waitFor();
     expect(await page.locator(".key h2").textContent()).toBe(`many/k300${long}`);
+    const get = (await page.locator(".key .command").textContent())!;
+    expect(await paste(get.replace("KEY", `many/k300${long}`))).toContain("value of many/k300");
     await page.getByRole("searchbox").fill(long);
     await page.getByText("too long for the URL of a request. Search").waitFor();
+    const list = (await page.locator(".tree .command").textContent())!;
+    expect(await paste(list.replace("PREFIX", "many/k30"))).toContain("many/k301");
   });
 
   test("marks stale data, and drops the earlier list after a failed search", async () => {

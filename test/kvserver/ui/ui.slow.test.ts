@@ -230,6 +230,27 @@ describe.skipIf(chromiumPath === null)("the admin UI", () => {
     expect(await page.getByText("is not responding").textContent()).toContain("stale");
   });
 
+  test.each([
+    { path: "series", card: "Write latency" },
+    { path: "timeline", card: "Recent events" },
+    { path: "forecast", card: "Expiry and capacity forecast" },
+  ])("marks a card of Health as stale when its request fails: $card", async ({ path, card }) => {
+    const { page } = await openPage(browser, `${address}/healthy/`);
+    await page.getByText("Healthy").waitFor();
+    await page.waitForResponse(`**/api/${path}`);
+    await page.route(`**/api/${path}`, (route) => route.fulfill({ status: 429, body: "Busy." }));
+    const notice = page.getByRole("region", { name: card }).getByText("Busy.");
+    expect(await notice.textContent()).toContain("stale");
+  });
+
+  test("names the status of a proxy's error page, instead of showing its source", async () => {
+    const { page } = await openPage(browser, `${address}/healthy/`);
+    const reply = { status: 414, contentType: "text/html", body: "<html><h1>nginx</h1></html>" };
+    await page.route("**/api/key?*", (route) => route.fulfill(reply));
+    await page.goto(`${address}/healthy/#keys?key=eA`);
+    expect(await page.locator(".key .trouble").textContent()).toMatch(/status 414 .*Too Long\.$/);
+  });
+
   test("does not show the previous key while the selected one loads", async () => {
     const { page } = await openPage(browser, `${address}/healthy/#keys`);
     await page.getByRole("link", { name: "config/ 4 keys" }).click();
