@@ -91,6 +91,8 @@ export interface Overview {
   isEmbedded: boolean;
   /** True if the request had no login with which to read the store's data. Only the event stream sets it. */
   needsLogin?: boolean;
+  /** Why the serving node's copy of the data may be out of date, if it may. */
+  staleCause: "noLeader" | "behind" | null;
   leader: number | null;
   term: number;
   /** True if the user may see only the brief status. Sizes, counts and latencies are then unknown. */

@@ -2,7 +2,7 @@
 
 import { useContext } from "preact/hooks";
 import type { NodeView, Overview } from "../../cluster/admin/apiTypes.js";
-import { LiveContext } from "./api.js";
+import { LiveContext } from "./live.js";
 
 /** Matches a command that connects to the cluster, up to the place for `-f`. */
 const clientCommand =

@@ -32,6 +32,11 @@ export function isVisible(element: Element): boolean {
   return element.getClientRects().length > 0;
 }
 
+function isInView(element: Element): boolean {
+  const { top, bottom } = element.getBoundingClientRect();
+  return bottom > 0 && top < innerHeight;
+}
+
 export function getRows(list: Element | null): HTMLElement[] {
   return [...(list?.querySelectorAll<HTMLElement>("a, summary") ?? [])];
 }
@@ -69,9 +74,11 @@ function restoreFocus(): void {
   const holder = document.activeElement as HTMLElement;
   if (!focused || isVisible(focused) || ![document.body, focused, standIn].includes(holder)) return;
   const ancestor = focusPath.find(isVisible)!;
-  const lists = [ancestor.closest("[data-list]"), ...ancestor.querySelectorAll("[data-list]")];
-  const row = lists.map((list) => list && getTabStop(list)).find((it) => it && isVisible(it));
-  if (row) return row.focus({ preventScroll: true });
+  const ownList = ancestor.closest("[data-list]");
+  const row =
+    (ownList && getTabStop(ownList)) ??
+    [...ancestor.querySelectorAll("[data-list]")].map(getTabStop).find((it) => it && isInView(it));
+  if (row && isVisible(row)) return row.focus({ preventScroll: true });
   standIn = ancestor;
   standIn.tabIndex = -1;
   standIn.focus({ preventScroll: true });

@@ -37,8 +37,8 @@ export function useLogin(): Login {
 export function dropToken(token: string, { isSilent = false } = {}): void {
   if (token !== login.token) return;
   dropped.add(token);
-  // A token starts with its expiry time.
-  const problem = Number.parseInt(token) <= Date.now() ? "expired" : "rejected";
+  const [, expiresAtMs] = /^(\d+)\.[0-9a-f]{64}$/.exec(token) ?? [];
+  const problem = Number(expiresAtMs) <= Date.now() ? "expired" : "rejected";
   setLogin({ token: null, problem: isSilent ? null : problem });
   announce();
 }

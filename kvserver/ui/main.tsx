@@ -1,15 +1,15 @@
 import { render } from "preact";
 import { useEffect } from "preact/hooks";
 import type { Overview } from "../../cluster/admin/apiTypes.js";
-import { type Live, LiveContext, useLive } from "./api.js";
 import { manageFocus } from "./focus.js";
 import { Health } from "./health/health.js";
 import { Icon, iconPaths, severityNames } from "./icon.js";
 import { Jobs } from "./jobs/jobs.js";
 import { Keys } from "./keys/keys.js";
 import { useSearchKey } from "./keys/search.js";
+import { type Live, LiveContext, useLive } from "./live.js";
 import { Locks } from "./locks/locks.js";
-import { Disconnected, findLagCause, Lagging, LoginNotice } from "./notices.js";
+import { Disconnected, Lagging, LoginNotice } from "./notices.js";
 import { Problem } from "./problem.js";
 import { useRoute } from "./route.js";
 
@@ -36,8 +36,8 @@ function App() {
   const view = isCustom ? "" : route.view;
   useSearchKey();
   const showsStore = views.some(({ name }) => name !== "" && name === view);
-  const lagCause = showsStore && overview !== null ? findLagCause(overview) : null;
-  const isStale = !live.isLive || lagCause !== null;
+  const isLagging = showsStore && !!overview?.staleCause;
+  const isStale = !live.isLive || isLagging;
   return (
     <LiveContext.Provider value={live}>
       <header>
@@ -70,18 +70,21 @@ function App() {
         ) : (
           <>
             {!live.isLive && <Disconnected live={live} />}
-            {live.isLive && overview && lagCause && (
-              <Lagging cause={lagCause} overview={overview} />
+            {live.isLive && isLagging && <Lagging overview={overview} />}
+            {isStale && overview !== null && (
+              <p class="stale-mark" aria-hidden="true">
+                <span class="badge warning">Stale data: see the top of the page</span>
+              </p>
             )}
             <div class={isStale ? "stale" : ""}>
-              {view === "keys" ? (
+              {overview === null || !showsStore ? (
+                <Health live={live} />
+              ) : view === "keys" ? (
                 <Keys parameters={route.parameters} />
               ) : view === "jobs" ? (
                 <Jobs />
-              ) : view === "locks" ? (
-                <Locks isStale={isStale} />
               ) : (
-                <Health live={live} />
+                <Locks isStale={isStale} />
               )}
             </div>
           </>
@@ -100,8 +103,8 @@ function getTrouble({ overview, isLive, rejection }: Live): Trouble {
   if (rejection) return null;
   if (!isLive) return "critical";
   if (overview === null) return null;
-  const { isBrief, leader, verdict } = overview;
-  if (isBrief && leader !== null) return null;
+  const { isBrief, leader, verdict, staleCause } = overview;
+  if (isBrief && leader !== null) return staleCause && "warning";
   return verdict === "warning" || verdict === "critical" ? verdict : null;
 }
 

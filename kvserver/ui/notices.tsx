@@ -1,21 +1,16 @@
 /** What every tab says above its content: that its data may be stale, or that the login has ended. */
 
 import type { Overview } from "../../cluster/admin/apiTypes.js";
-import type { Live } from "./api.js";
 import { Command } from "./command.js";
 import { clockTime } from "./format.js";
 import { Banner } from "./health/verdict.js";
+import type { Live } from "./live.js";
 import { useLogin } from "./login.js";
 import { OtherNodes } from "./otherNodes.js";
 import { LoginAdvice } from "./problem.js";
 
-/** Returns why the serving node's copy of the store may be out of date, or null. */
-export function findLagCause({ findings, node }: Overview): string | null {
-  if (findings.some(({ id }) => id === "no-leader")) return `Node ${node} has no leader.`;
-  const isBehind = findings.some(
-    (it) => it.node === node && ["node-behind", "node-stalled", "node-cut-off"].includes(it.id),
-  );
-  return isBehind ? `Node ${node} is behind the leader.` : null;
+export function describeStaleCause({ node, staleCause }: Overview): string {
+  return `Node ${node} ${staleCause === "noLeader" ? "has no leader" : "is behind the leader"}`;
 }
 
 export function Disconnected({ live: { overview, receivedMs } }: { readonly live: Live }) {
@@ -26,23 +21,24 @@ export function Disconnected({ live: { overview, receivedMs } }: { readonly live
     <Banner severity="critical" headline={headline}>
       <p>The data below is stale.</p>
       <OtherNodes overview={overview} />
-      <p>
-        To diagnose the cluster, run:
-        <Command text="npx mprpc-raft doctor" />
-      </p>
+      {overview.isEmbedded && overview.nodes.length === 1 ? (
+        <p>Check that the application is running, and read its log.</p>
+      ) : (
+        <p>
+          To diagnose the cluster, run:
+          <Command text="npx mprpc-raft doctor" />
+        </p>
+      )}
     </Banner>
   );
 }
 
-export function Lagging({
-  cause,
-  overview,
-}: {
-  readonly cause: string;
-  readonly overview: Overview;
-}) {
+export function Lagging({ overview }: { readonly overview: Overview }) {
   return (
-    <Banner severity="warning" headline={`${cause} The data below may be stale.`}>
+    <Banner
+      severity="warning"
+      headline={`${describeStaleCause(overview)}. The data below may be stale.`}
+    >
       <p>
         A lock or a job may have a different holder by now, or none. See <a href="#">Health</a> for
         the cause.

@@ -1,5 +1,6 @@
 import { useContext } from "preact/hooks";
-import { LiveContext, type PollResult } from "./api.js";
+import type { PollResult } from "./api.js";
+import { LiveContext } from "./live.js";
 import { Problem } from "./problem.js";
 
 /** Shows why the last request has failed, if it has. Put it before the data, which is then dimmed. */

@@ -4,8 +4,10 @@ import {
   type ServerStatus,
 } from "../../../proto/nodeStatus.js";
 import type { Member } from "../../../raft/core/index.js";
+import type { Raft } from "../../../raft/raft.js";
 import type { StatusDetail } from "../../accessPolicy.js";
-import type { Figure, NodeView, Overview } from "../apiTypes.js";
+import { hasLeader } from "../../replica/linearizableReads.js";
+import type { Figure, Finding, NodeView, Overview } from "../apiTypes.js";
 import { getLatency, getStages, sumReadsPerS, type ClusterView } from "../clusterView.js";
 import { diagnose } from "../diagnosis/diagnosis.js";
 import { Reachability } from "../diagnosis/reachability.js";
@@ -32,6 +34,7 @@ export function buildOverview(
     clusterName: view.config.clusterName,
     stateMachine: getStateMachineName(view.config.replica.status.application ?? ""),
     isEmbedded: view.config.replica.status.embedded === true,
+    staleCause: findStaleCause(raft, isBrief ? view.verdict("full").findings : findings),
     leader: leader?.id ?? null,
     term: raft.term,
     isBrief,
@@ -52,6 +55,16 @@ export function buildOverview(
     put: getLatency(load, "total"),
     usage: isBrief ? [] : listUsage(nodes, raft.id, extension.getUsage),
   };
+}
+
+/** @param findings those of the full status, so that a user with fewer permissions is warned too. */
+function findStaleCause(
+  raft: Pick<Raft, "id" | "status">,
+  findings: readonly Finding[],
+): Overview["staleCause"] {
+  if (!hasLeader(raft) || findings.some(({ id }) => id === "no-leader")) return "noLeader";
+  const own = findings.filter(({ node }) => node === raft.id);
+  return own.some(({ id }) => id === "node-behind" || id === "node-stalled") ? "behind" : null;
 }
 
 /** The sizes are the leader's if there is one. The connections are always those of this node. */

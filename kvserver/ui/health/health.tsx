@@ -1,8 +1,12 @@
 import type { Forecasts, Overview, TimelineResponse } from "../../../cluster/admin/apiTypes.js";
-import { type Live, type PollResult, usePolled } from "../api.js";
+import { type PollResult, usePolled } from "../api.js";
 import { Card } from "../card.js";
 import { WithCommands } from "../command.js";
 import { clockTime, span } from "../format.js";
+import type { Live } from "../live.js";
+import { describeStaleCause } from "../notices.js";
+import { OtherNodes } from "../otherNodes.js";
+import { useSavedScroll } from "../place.js";
 import { RequestFailure } from "../requestFailure.js";
 import { Connectivity } from "./connectivity.js";
 import { Load } from "./load.js";
@@ -21,10 +25,18 @@ const nowWithinMs = 60_000;
 
 /** The health view: summary and findings first, then supporting details in troubleshooting order. */
 export function Health({ live }: { readonly live: Live }) {
-  const { overview } = live;
+  const { overview, isLive } = live;
+  useSavedScroll(overview !== null);
   return (
     <>
       <Verdict live={live} />
+      {isLive && overview?.staleCause && (
+        <div class="row">
+          <Card title={describeStaleCause(overview)}>
+            <OtherNodes overview={overview} />
+          </Card>
+        </div>
+      )}
       {overview !== null && (
         <div>
           <div class="row">

@@ -1,9 +1,9 @@
 import type { ComponentChildren } from "preact";
 import type { Finding, Severity } from "../../../cluster/admin/apiTypes.js";
 import { withDocsHint } from "../../../lib/findings.js";
-import type { Live } from "../api.js";
 import { WithCommands } from "../command.js";
 import { Icon, severityNames } from "../icon.js";
+import type { Live } from "../live.js";
 
 export function Verdict({ live }: { readonly live: Live }) {
   const { overview, isLive } = live;

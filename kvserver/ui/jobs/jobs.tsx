@@ -9,8 +9,9 @@ import type {
 import { usePolled } from "../api.js";
 import { Card } from "../card.js";
 import { Command } from "../command.js";
-import { type Expansion, type ShownItem, useExpanded } from "../expanded.js";
 import { count, counted, span } from "../format.js";
+import { PausedList } from "../pausedList.js";
+import { useSavedScroll } from "../place.js";
 import { Problem } from "../problem.js";
 import { RequestFailure } from "../requestFailure.js";
 import { Table } from "../table.js";
@@ -21,6 +22,7 @@ const overdueAfterMs = 10_000;
 
 export function Jobs() {
   const { value, error } = usePolled<JobOverview>("api/jobs", pollMs);
+  useSavedScroll(value !== null);
   if (value === null)
     return error === null ? <p class="quiet">Loading…</p> : <Problem text={error} />;
   const { queues, schedules, nowMs, isTruncated, showsAll } = value;
@@ -114,45 +116,29 @@ function formatNextRun(leftMs: number) {
   return <span class="badge warning">{span(-leftMs)} late</span>;
 }
 
-interface DeadLettersProps {
-  readonly queue: QueueView;
-  readonly nowMs: number;
-}
-
-function DeadLetters({ queue, nowMs }: DeadLettersProps) {
+function DeadLetters({ queue, nowMs }: { readonly queue: QueueView; readonly nowMs: number }) {
   const { deadLetters, dead, listCommand } = queue;
-  const isComplete = dead <= deadLetters.length;
-  const shown = useExpanded(deadLetters, ({ id }) => id, isComplete);
+  const render = ({ id, failedMs, attempts, error, message, retryCommand }: DeadLetterView) => (
+    <Failure key={id} title={id} error={error ?? "(corrupt record)"} message={message}>
+      It failed {span(nowMs - failedMs)} ago, in attempt {count(attempts)}. To retry it:
+      <QueueCommand text={retryCommand} queue={queue} action="retry" operands="QUEUE ID" />
+      {/\\[xu]/.test(id) && (
+        <small class="line">
+          If the ID has control characters, quote it as $'…' in bash or zsh.
+        </small>
+      )}
+    </Failure>
+  );
   return (
     <Card title={`Dead letters of ${getTitle(queue)}`} note="newest first">
-      {shown.map((it) => (
-        <DeadLetter key={it.item.id} {...it} queue={queue} nowMs={nowMs} />
-      ))}
-      {!isComplete && (
+      <PausedList items={deadLetters} getId={({ id }) => id} render={render} />
+      {dead > deadLetters.length && (
         <p class="quiet">
-          Showing {shown.length} of {count(dead)}. To list all:
+          Showing {deadLetters.length} of {count(dead)}. To list all:
           <QueueCommand text={listCommand} queue={queue} action="dead" operands="QUEUE" />
         </p>
       )}
     </Card>
-  );
-}
-
-function DeadLetter({
-  item,
-  expansion,
-  isDisplaced,
-  queue,
-  nowMs,
-}: ShownItem<DeadLetterView> & DeadLettersProps) {
-  const { id, failedMs, attempts, error, message, retryCommand } = item;
-  return (
-    <Failure title={id} error={error ?? "(corrupt record)"} message={message} expansion={expansion}>
-      It failed {span(nowMs - failedMs)} ago, in attempt {count(attempts)}.{" "}
-      {isDisplaced && "It is no longer among the newest, and may have been retried or discarded. "}
-      To retry it:
-      <QueueCommand text={retryCommand} queue={queue} action="retry" operands="QUEUE ID" />
-    </Failure>
   );
 }
 
@@ -181,13 +167,12 @@ interface FailureProps {
   readonly error: string;
   /** The start of a dead letter's message. */
   readonly message?: string | null;
-  readonly expansion?: Expansion;
 }
 
 /** Shows the first line of an error, and expands to its stack. */
-function Failure({ title, error, message, expansion, children }: RenderableProps<FailureProps>) {
+function Failure({ title, error, message, children }: RenderableProps<FailureProps>) {
   return (
-    <details {...expansion}>
+    <details>
       <summary>
         <span class="failed">{title}</span>: <span class="trouble">{error.split("\n", 1)}</span>
         {message && <code class="message">{message}</code>}

@@ -2,9 +2,9 @@ import { useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
 import { maxListed, type KeyVersion, type KeyView } from "../../api/admin/storeApiTypes.js";
 import { usePolled } from "../api.js";
 import { Command } from "../command.js";
-import { type Expansion, useExpanded } from "../expanded.js";
 import { isVisible } from "../focus.js";
 import { bytes, count, span } from "../format.js";
+import { PausedList } from "../pausedList.js";
 import { RequestFailure } from "../requestFailure.js";
 import { decodeKey, maxQueryLength } from "./base64.js";
 import { formatJson } from "./json.js";
@@ -94,18 +94,19 @@ function Current({ view }: { readonly view: KeyView }) {
 function History({ view }: { readonly view: KeyView }) {
   const { history } = view;
   const older = history?.filter(({ revision }) => view.value === null || revision < view.revision);
-  const shown = useExpanded(older ?? [], ({ revision }) => revision);
   return (
     <>
       <h3>Previous values</h3>
       <div data-list>
-        {shown.map(({ item, expansion }) => (
-          <Version key={item.revision} version={item} expansion={expansion} />
-        ))}
+        <PausedList
+          items={older ?? []}
+          getId={({ revision }) => revision}
+          render={(one) => <Version key={one.revision} version={one} />}
+        />
       </div>
       <p class="quiet">
         {older === undefined && "Unavailable: the node is busy."}
-        {older !== undefined && shown.length === 0 && "None. "}
+        {older?.length === 0 && "None. "}
         {history?.length === maxListed.versions &&
           `Only the latest ${maxListed.versions} versions are shown. `}
         {view.historyFloor > 1 &&
@@ -115,15 +116,10 @@ function History({ view }: { readonly view: KeyView }) {
   );
 }
 
-interface VersionProps {
-  readonly version: KeyVersion;
-  readonly expansion: Expansion;
-}
-
-function Version({ version: { revision, value, isTruncated }, expansion }: VersionProps) {
+function Version({ version: { revision, value, isTruncated } }: { readonly version: KeyVersion }) {
   if (value === null) return <p class="deleted">Deleted at revision {count(revision)}</p>;
   return (
-    <details {...expansion}>
+    <details>
       <summary>
         <span class="quiet">Revision {count(revision)}</span>{" "}
         {value === "" ? "(empty)" : <code>{showReturns(value.slice(0, 200))}</code>}

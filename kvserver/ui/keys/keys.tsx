@@ -13,7 +13,7 @@ import { RequestFailure } from "../requestFailure.js";
 import { linkTo } from "../route.js";
 import { decodeKey, maxQueryLength } from "./base64.js";
 import { KeyDetails } from "./keyDetails.js";
-import { savePlace, usePlace } from "./place.js";
+import { leavePage, useListPlace } from "./listPlace.js";
 import { Search } from "./search.js";
 import { useSizes } from "./sizes.js";
 
@@ -36,8 +36,8 @@ export function Keys({ parameters }: { readonly parameters: URLSearchParams }) {
   lastPages.set(place.prefix ?? "", link);
   return (
     <div class={key ? "keys open" : "keys"}>
-      <section class="card tree" aria-label="Keys" onClick={(event) => savePlace(event, link)}>
-        <Search shown={decodeKey(place.prefix ?? "")} />
+      <section class="card tree" aria-label="Keys" onClick={(event) => leavePage(event, link, key)}>
+        <Search shown={decodeKey(place.prefix ?? "")} isRequested={parameters.has("search")} />
         {query.length > maxQueryLength ? (
           <TooLong />
         ) : (
@@ -77,9 +77,7 @@ interface ListingProps {
 /** One page of the list. Each page has its own instance, so it never shows the result of another search. */
 function Listing({ path, place, selected }: ListingProps) {
   const { value: page, error } = usePolled<KeyPage>(path, pollMs);
-  const link = linkTo("keys", place);
-  const previous = previousPages.get(link);
-  const next = page?.afterBase64 && linkTo("keys", { ...place, after: page.afterBase64 });
+  const previous = previousPages.get(linkTo("keys", place));
   return (
     <>
       <Breadcrumbs segments={page?.breadcrumbs ?? []} />
@@ -95,13 +93,6 @@ function Listing({ path, place, selected }: ListingProps) {
       )}
       {page?.entries.length === 0 && <p class="quiet">No readable keys with this prefix.</p>}
       {page && page.entries.length > 0 && <Entries page={page} place={place} selected={selected} />}
-      {next && (
-        <p class="more">
-          <a href={next} onClick={() => previousPages.set(next, link)}>
-            More keys
-          </a>
-        </p>
-      )}
     </>
   );
 }
@@ -135,11 +126,12 @@ interface EntriesProps {
 }
 
 function Entries({ page, place, selected }: EntriesProps) {
-  usePlace(selected);
+  useListPlace(selected);
   const { entries, resume } = useSizes(page.entries);
   const lastDelimiter = Math.max(...keyDelimiters.map((it) => page.prefix.lastIndexOf(it)));
   const parent = page.prefix.slice(0, lastDelimiter + 1);
   const totalBytes = entries.reduce((sum, entry) => sum + entry.bytes, 0);
+  const next = page.afterBase64 && linkTo("keys", { ...place, after: page.afterBase64 });
   const linkFor = (entry: KeyEntry): string =>
     entry.kind === "prefix"
       ? linkTo("keys", { prefix: entry.prefixBase64 })
@@ -167,6 +159,17 @@ function Entries({ page, place, selected }: EntriesProps) {
             </li>
           );
         })}
+        {next && (
+          <li key="more" class="more">
+            <a
+              href={next}
+              data-row="+"
+              onClick={() => previousPages.set(next, linkTo("keys", place))}
+            >
+              More keys
+            </a>
+          </li>
+        )}
       </ul>
       {resume && (
         <p class="quiet">

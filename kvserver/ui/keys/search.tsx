@@ -1,9 +1,9 @@
 import { useEffect, useRef, useState } from "preact/hooks";
+import { isVisible } from "../focus.js";
+import { savePlace } from "../place.js";
 import { linkTo } from "../route.js";
 import { encodeKey } from "./base64.js";
-import { focusList, stopAwaitingList } from "./place.js";
-
-const searchLink = "#keys?search";
+import { focusList, stopAwaitingList } from "./listPlace.js";
 
 /** Registers `/` as a global shortcut that focuses the search field. */
 export function useSearchKey(): void {
@@ -12,28 +12,36 @@ export function useSearchKey(): void {
       if (event.key !== "/" || event.target instanceof HTMLInputElement) return;
       event.preventDefault();
       const field = document.querySelector<HTMLInputElement>("input[type=search]");
-      if (field === null) location.hash = searchLink;
-      else field.select();
+      if (field !== null && isVisible(field)) return field.select();
+      savePlace();
+      location.hash = "#keys?search";
     };
     addEventListener("keydown", search);
     return () => removeEventListener("keydown", search);
   }, []);
 }
 
-/** @param shown the currently listed prefix, which also changes through navigation. */
-export function Search({ shown }: { readonly shown: string }) {
+interface SearchProps {
+  /** The currently listed prefix, which also changes through navigation. */
+  readonly shown: string;
+  /** True if the shortcut has led here. */
+  readonly isRequested: boolean;
+}
+
+export function Search({ shown, isRequested }: SearchProps) {
   const field = useRef<HTMLInputElement>(null);
   const [text, setText] = useState(shown);
   useEffect(() => {
-    if (location.hash === searchLink) field.current?.focus();
-  }, []);
+    if (isRequested) field.current!.focus();
+  }, [isRequested]);
   useEffect(() => {
-    if (document.activeElement !== field.current) setText(shown);
+    // The list may lag behind the typing, but the URL doesn't.
+    if (location.hash !== linkToPrefix(field.current!.value)) setText(shown);
   }, [shown]);
   const search = (typed: string): void => {
     setText(typed);
     stopAwaitingList();
-    location.replace(linkTo("keys", { prefix: encodeKey(typed) }));
+    location.replace(linkToPrefix(typed));
   };
   return (
     <input
@@ -49,6 +57,10 @@ export function Search({ shown }: { readonly shown: string }) {
       onInput={({ currentTarget }) => search(currentTarget.value)}
     />
   );
+}
+
+function linkToPrefix(text: string): string {
+  return linkTo("keys", { prefix: encodeKey(text) });
 }
 
 function enterList(event: KeyboardEvent): void {

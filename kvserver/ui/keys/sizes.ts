@@ -29,7 +29,7 @@ export function useSizes(listed: readonly KeyEntry[]): Sizes {
     const stopped = new AbortController();
     const measure = async (): Promise<void> => {
       if (!next || !path || requestsLeft === 0) return;
-      const more = (await fetchResult<PrefixSize>(path, stopped.signal))?.value;
+      const more = (await fetchResult<PrefixSize>(path, stopped.signal)).value;
       if (stopped.signal.aborted) return;
       if (!more) return setRequestsLeft(0);
       const size = { ...more, keys: next.keys + more.keys, bytes: next.bytes + more.bytes };

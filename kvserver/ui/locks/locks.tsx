@@ -7,6 +7,7 @@ import {
 import { usePolled } from "../api.js";
 import { Card } from "../card.js";
 import { count, span } from "../format.js";
+import { useSavedScroll } from "../place.js";
 import { Problem } from "../problem.js";
 import { RequestFailure } from "../requestFailure.js";
 import { Table } from "../table.js";
@@ -15,6 +16,7 @@ const pollMs = 2000;
 
 export function Locks({ isStale }: { readonly isStale: boolean }) {
   const { value, error } = usePolled<LeaseList>("api/leases", pollMs);
+  useSavedScroll(value !== null);
   if (value === null)
     return error === null ? <p class="quiet">Loading…</p> : <Problem text={error} />;
   const { leases, watchers, showsAll } = value;

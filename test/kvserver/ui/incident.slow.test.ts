@@ -12,6 +12,7 @@ import { startNodes, startProcesses } from "../../support/fixtures.js";
 import { runInTerminal } from "../../support/terminal.js";
 import { chromiumPath, openPage, startBrowser } from "./browser.js";
 import { paste } from "./paste.js";
+import { expectInView } from "./viewport.js";
 
 async function expectToFit(page: Page): Promise<void> {
   for (const width of [320, 1280]) {
@@ -64,6 +65,7 @@ describe.skipIf(chromiumPath === null)("the admin UI in an incident", () => {
     // The link disappears with its banner.
     await page.getByRole("status").getByRole("link", { name: "Health" }).press("Enter");
     await page.locator("main:focus").waitFor();
+    await page.getByRole("link", { name: "Node 1 at" }).waitFor();
   });
 
   test("a user who may read only some keys gets the links and the warning too", async () => {
@@ -73,13 +75,76 @@ describe.skipIf(chromiumPath === null)("the admin UI in an incident", () => {
         set_user: { name, admin: name === "root" },
         add_secret: { user: name, id: Uint8Array.of(1), password: "secret" },
       });
-    const [own, other] = [0, 1].map((id) => `http://127.0.0.1:${cluster.node(id).adminPort}/`);
+    const leader = await cluster.leader();
+    const follower = await cluster.follower();
+    const [own, other] = [follower, leader].map(
+      (id) => `http://127.0.0.1:${cluster.node(id).adminPort}/`,
+    );
     const httpCredentials = { username: "ada", password: "secret" };
     const { page } = await openPage(browser, `${own}#locks`, { httpCredentials });
     await page.getByText("Only your own leases").waitFor();
-    await Promise.all([cluster.stop(1), cluster.stop(2)]);
+    // The follower still reaches the leader, but gets no entries from it.
+    cluster.cutLink(leader, follower);
     await page.getByRole("heading", { name: "The data below may be stale" }).waitFor();
     expect(await page.locator(`a[href="${other}#locks"]`).count()).toBe(1);
+  });
+
+  test("a leader that its followers can't connect to has current data", async () => {
+    const cluster = await startNodes(3, { adminPort: -1 });
+    const leader = await cluster.leader();
+    const url = `http://127.0.0.1:${cluster.node(leader).adminPort}/`;
+    const { page } = await openPage(browser, await getAdminLink(cluster.nodesFile, url));
+    for (const id of [0, 1, 2]) if (id !== leader) cluster.cutLink(id, leader);
+    await page
+      .getByText(/is cut off/)
+      .first()
+      .waitFor();
+    await page.getByRole("link", { name: "Locks" }).click();
+    await page.getByText("No locks are held").waitFor();
+    expect(await page.getByText("behind the leader").count()).toBe(0);
+  });
+
+  test("the mark of stale data stays in view in a long list", async () => {
+    const cluster = await startNodes(1, { adminPort: -1 });
+    const clerk = cluster.clerk();
+    await Promise.all(Array.from({ length: 100 }, (_, at) => clerk.put(`name-${at}`, "")));
+    const url = `http://127.0.0.1:${cluster.node(0).adminPort}/`;
+    const { page } = await openPage(browser, await getAdminLink(cluster.nodesFile, url));
+    await page.getByRole("link", { name: "Keys" }).click();
+    await page.getByRole("link", { name: "name-99" }).focus();
+    await cluster.stopAll();
+    await page.getByText("Stale data").waitFor();
+    await expectInView(page, "text=Stale data");
+  });
+
+  test("a node that waits for a password is not called dead, and a canceled prompt stays away", async () => {
+    const cluster = await startNodes(1, { adminPort: -1 });
+    const url = `http://127.0.0.1:${cluster.node(0).adminPort}/`;
+    const { page } = await openPage(browser, url);
+    await page.getByRole("heading", { name: "Healthy" }).waitFor();
+    const devTools = await page.context().newCDPSession(page);
+    const prompts: string[] = [];
+    devTools.on("Fetch.authRequired", ({ requestId }) => prompts.push(requestId));
+    devTools.on("Fetch.requestPaused", ({ requestId }) => {
+      // A poll may have been aborted in the meantime.
+      devTools.send("Fetch.continueRequest", { requestId }).catch(() => {});
+    });
+    const patterns = ["overview", "events"].map((name) => ({ urlPattern: `*/api/${name}` }));
+    await devTools.send("Fetch.enable", { handleAuthRequests: true, patterns });
+    await cluster.call(AccessMethods.Change, {
+      set_user: { name: "root", admin: true },
+      add_secret: { user: "root", id: Uint8Array.of(1), password: "secret" },
+    });
+    await page.getByText("If the browser asks for a password").waitFor();
+    expect(await page.title()).not.toContain("⚠");
+    await eventually("the prompt", async () => prompts.length > 0);
+    await devTools.send("Fetch.continueWithAuth", {
+      requestId: prompts[0]!,
+      authChallengeResponse: { response: "CancelAuth" },
+    });
+    await page.getByText("Reload the page to log in").waitFor();
+    await page.waitForTimeout(3_000);
+    expect(prompts).toHaveLength(1);
   });
 
   test("a password ends the notice of an expired link", async () => {
@@ -104,6 +169,10 @@ describe.skipIf(chromiumPath === null)("the admin UI in an incident", () => {
     const url = `http://127.0.0.1:${cluster.node(0).adminPort}/`;
     const foreign = createAdminToken(randomBytes(32).toString("hex"), Date.now() + 1e6);
     const { page } = await openPage(browser, `${url}#token=${foreign}`);
+    await page.getByText("The login link was rejected").waitFor();
+    // The start of a token is not its expiry time.
+    await page.goto("about:blank");
+    await page.goto(`${url}#token=${foreign.slice(0, 6)}`);
     await page.getByText("The login link was rejected").waitFor();
     await page.goto(
       `${url}#token=${createAdminToken(secret, Date.now() + (hasSecret ? 1_500 : 0))}`,
@@ -134,7 +203,7 @@ describe.skipIf(chromiumPath === null)("the admin UI in an incident", () => {
   test("dead letters show their message, and a command that works as pasted", async () => {
     const cluster = await startNodes(1, { adminPort: -1 });
     const queue = new Queue(cluster.clerk(), "mail");
-    const ids = ["eve@example.com", `order #${"1".repeat(99)}`, "--it's"];
+    const ids = ["eve@example.com", `order #${"1".repeat(99)}`, "--it's", "a\tz"];
     for (const id of ids) await queue.enqueue({ to: "<b>eve</b>", body: "é".repeat(999) }, { id });
     const options = { maxAttempts: 1, onError: () => {} };
     const worker = queue.work(() => Promise.reject(new Error("no address")), options);
@@ -144,13 +213,19 @@ describe.skipIf(chromiumPath === null)("the admin UI in an incident", () => {
     const link = await getAdminLink(cluster.nodesFile, url);
     const { page } = await openPage(browser, link, { viewport: { width: 320, height: 800 } });
     await page.getByRole("link", { name: "Jobs" }).click();
-    const letters = ids.map((hasText) => page.locator("details", { hasText }));
+    const letters = ids.map((id) =>
+      page.locator("details", { hasText: id.replace("\t", "\\x09") }),
+    );
     expect(await letters[0]!.locator(".message").textContent()).toMatch(/^{"to":"<b>eve.*é…$/);
-    expect((await letters[1]!.locator(".trouble").boundingBox())!.x).toBeLessThan(160);
+    const { x, width } = (await letters[1]!.locator(".trouble").boundingBox())!;
+    expect(x).toBeLessThan(60);
+    expect(x + width).toBeLessThan(320);
     await letters[2]!.locator("summary").click();
     await expectToFit(page);
     const commands = await Promise.all(letters.map((it) => it.locator(".command").textContent()));
-    for (const command of commands)
-      expect(await paste(command!.replace("QUEUE ID", `mail "--it's"`))).toBe("retried: 1\n");
+    expect(await letters[3]!.textContent()).toContain("$'…'");
+    const filledIn = ["", "", `mail "--it's"`, "mail $'a\\x09z'"];
+    for (const [at, command] of commands.entries())
+      expect(await paste(command!.replace("QUEUE ID", () => filledIn[at]!))).toBe("retried: 1\n");
   });
 });

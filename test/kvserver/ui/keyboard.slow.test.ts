@@ -6,6 +6,7 @@ import { getAdminLink } from "../../support/adminLink.js";
 import { eventually } from "../../support/eventually.js";
 import { startNodes } from "../../support/fixtures.js";
 import { chromiumPath, openPage, press, startBrowser } from "./browser.js";
+import { expectInView, getScroll } from "./viewport.js";
 
 const expectFocus = (page: Page, hasText: string) =>
   page.locator(":is(a, summary, pre):focus", { hasText }).waitFor();
@@ -91,7 +92,6 @@ describe.skipIf(chromiumPath === null)("the admin UI by keyboard", () => {
     );
     const queue = new Queue(clerk, "mail");
     await page.locator("summary", { hasText: "id-2" }).focus();
-    await press(page, "Enter", "Tab");
     await queue.retry("id-2");
     await expectFocus(page, "id-1");
     for (const id of ["id-1", "id-3"]) await queue.retry(id);
@@ -107,9 +107,9 @@ describe.skipIf(chromiumPath === null)("the admin UI by keyboard", () => {
     expect(await page.locator("details[open] summary:focus").allTextContents()).toEqual([
       expect.stringContaining("first"),
     ]);
-    await page.locator("details[open]").getByText("no longer among the newest").waitFor();
+    await page.getByText("This list has changed").waitFor();
     await press(page, "Enter");
-    await expectFocus(page, "id-2");
+    await expectFocus(page, "id-6");
   });
 
   test("the history of a key is one tab stop, and an expanded version stays while newer ones arrive", async () => {
@@ -118,11 +118,39 @@ describe.skipIf(chromiumPath === null)("the admin UI by keyboard", () => {
     await press(page, "Tab");
     await expectFocus(page, "value 39.");
     expect(await countTabStops(page, ".key")).toBe(2);
-    await press(page, "End", "Enter");
+    await press(page, "Enter");
     await put(clerk, 41, 100);
-    await page.locator("summary", { hasText: "value 99." }).waitFor();
+    await page.locator("pre", { hasText: "value 100." }).waitFor();
+    await expectInView(page, "summary:focus");
     expect(await page.locator("details[open] summary:focus").allTextContents()).toEqual([
-      expect.stringContaining("value 1."),
+      expect.stringContaining("value 39."),
     ]);
   });
+
+  test.each(["#keys", "#jobs", "#locks"])(
+    "a reload and going back keep the place in %s",
+    async (view) => {
+      const { page } = await open(view, (clerk) =>
+        Promise.all(
+          Array.from({ length: 100 }, (_, at) => `name-${at}`).flatMap((name) => [
+            clerk.put(name, ""),
+            clerk.lock(name),
+            new Queue(clerk, name).enqueue({}),
+          ]),
+        ),
+      );
+      const last = page.getByText("name-99").first();
+      await last.waitFor();
+      await page.evaluate("scrollTo(0, 2000)");
+      await page.reload();
+      await last.waitFor();
+      expect(await getScroll(page)).toBe(2000);
+      if (view === "#keys") return;
+      await press(page, "/");
+      await page.locator(".rows").waitFor();
+      await page.goBack();
+      await page.locator("td", { hasText: "name-99" }).waitFor();
+      expect(await getScroll(page)).toBe(2000);
+    },
+  );
 });

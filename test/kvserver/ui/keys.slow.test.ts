@@ -1,10 +1,12 @@
 import type { Browser, Page } from "playwright-core";
 import { afterAll, afterEach, beforeAll, describe, expect, test } from "vitest";
 import { getAdminLink } from "../../support/adminLink.js";
+import { eventually } from "../../support/eventually.js";
 import { freePorts } from "../../support/freePorts.js";
 import { InProcessCluster } from "../../support/inProcessCluster.js";
 import { chromiumPath, openPage, press, startBrowser } from "./browser.js";
 import { paste } from "./paste.js";
+import { expectInView, getScroll } from "./viewport.js";
 
 const base64 = (text: string): string => Buffer.from(text).toString("base64url");
 const long = "z".repeat(20_000);
@@ -18,13 +20,6 @@ const oddKeys = [
 const getRow = (page: Page, name: string) => page.locator(".rows a", { hasText: name });
 const expectFocus = (page: Page, text: string) =>
   page.locator("a:focus", { hasText: text }).waitFor();
-const getScroll = (page: Page) => page.evaluate<number>("scrollY");
-
-async function expectInView(page: Page, selector: string): Promise<void> {
-  const { y, height } = (await page.locator(selector).first().boundingBox())!;
-  expect(y).toBeGreaterThanOrEqual(0);
-  expect(y + height).toBeLessThanOrEqual(page.viewportSize()!.height);
-}
 
 describe.skipIf(chromiumPath === null)("the key browser", () => {
   let cluster: InProcessCluster;
@@ -71,9 +66,10 @@ describe.skipIf(chromiumPath === null)("the key browser", () => {
     await page.getByText("value of many/k160").waitFor();
     await expectInView(page, "pre");
     await expectInView(page, "a:focus");
-    await press(page, "Tab", "Tab");
+    await press(page, "Tab");
     await page.locator("pre:focus").waitFor();
-    await press(page, "Shift+Tab", "Shift+Tab");
+    await expectInView(page, "[aria-current=true]");
+    await press(page, "Shift+Tab");
     await expectFocus(page, "k160");
     await press(page, "Home", "ArrowUp");
     await page.locator("input:focus").waitFor();
@@ -90,15 +86,15 @@ describe.skipIf(chromiumPath === null)("the key browser", () => {
     await page.goBack();
     await expectFocus(page, "k250/");
     expect(await getScroll(page)).toBe(scroll);
-    await press(page, "Tab", "Enter");
+    await press(page, "End", "Enter");
     await expectFocus(page, "k300");
     expect(await getScroll(page)).toBe(0);
     await page.goBack();
-    await expectFocus(page, "k299");
+    await expectFocus(page, "More keys");
     await expectInView(page, "a:focus");
     await page.getByRole("link", { name: "More keys" }).click();
     await page.getByRole("link", { name: "Previous keys" }).click();
-    await expectFocus(page, "k299");
+    await expectFocus(page, "More keys");
     await expectInView(page, "a:focus");
   });
 
@@ -113,6 +109,25 @@ describe.skipIf(chromiumPath === null)("the key browser", () => {
     expect(await getScroll(page)).toBe(scroll);
   });
 
+  test("going back returns to the key that was selected, and to the prefix that was listed", async () => {
+    const page = await open("many/");
+    for (const name of ["k110", "k200"]) {
+      await getRow(page, name).click();
+      await page.getByText(`value of many/${name}`).waitFor();
+    }
+    await page.goBack();
+    await expectFocus(page, "k110");
+    await expectInView(page, "a:focus");
+    await getRow(page, "k250/").click();
+    await getRow(page, "inner").waitFor();
+    await press(page, "/");
+    await page.goBack();
+    await eventually(
+      "the prefix",
+      async () => (await page.getByRole("searchbox").inputValue()) === "many/",
+    );
+  });
+
   test("on a phone, moves between a row and its details", async () => {
     const page = await open("many/", "", 320);
     await getRow(page, "k160").click();
@@ -123,6 +138,10 @@ describe.skipIf(chromiumPath === null)("the key browser", () => {
     await expectFocus(page, "k160");
     await expectInView(page, "a:focus");
     expect(await page.evaluate("document.documentElement.scrollWidth")).toBe(320);
+    await press(page, "Enter");
+    await expectFocus(page, "Back to the list");
+    await press(page, "/");
+    await page.locator("input:focus").waitFor();
   });
 
   test("keeps the focus when the focused value and row are deleted", async () => {

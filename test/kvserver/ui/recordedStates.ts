@@ -192,6 +192,7 @@ const incidents: Readonly<Record<string, (nowMs: number) => Incident>> = {
   noLeader: () => ({
     size: 5,
     overview: {
+      staleCause: "noLeader",
       leader: null,
       ...trouble("critical", "The cluster has no leader and is unavailable.", 0, [
         {
@@ -223,6 +224,7 @@ export function recordedState(name: string, nowMs = Date.now()): RecordedState {
       clusterId: "5f0c2a9e41d7b3686ab1c04e9d27f853",
       clusterName: "production",
       stateMachine: null,
+      staleCause: null,
       leader: 0,
       term: 8,
       isEmbedded: false,

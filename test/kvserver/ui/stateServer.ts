@@ -33,6 +33,7 @@ function respond(
 ): void {
   const recorded = recordedState(state);
   const routes: Readonly<Record<string, () => unknown>> = {
+    livez: () => "ok",
     "api/overview": () => recorded.overview,
     "api/series": () => ({ points: recorded.points }),
     "api/timeline": () => ({ events: recorded.events }),

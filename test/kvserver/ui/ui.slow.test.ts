@@ -72,7 +72,7 @@ describe.skipIf(chromiumPath === null)("the admin UI", () => {
 
   test("lists unreachable nodes and broken links, even without a leader", async () => {
     const { page } = await openPage(browser, `${address}/noLeader/`);
-    await page.getByRole("heading", { name: "no leader" }).waitFor();
+    await page.getByRole("heading", { level: 1, name: "no leader" }).waitFor();
     expect(await page.getByRole("row", { name: "unreachable" }).count()).toBe(3);
     const matrix = page.getByRole("region", { name: "Connectivity" });
     const countLinks = (name: RegExp) => matrix.getByRole("img", { name }).count();
@@ -92,6 +92,20 @@ describe.skipIf(chromiumPath === null)("the admin UI", () => {
     );
     await page.context().setOffline(false);
     await page.getByRole("heading", { name: "Healthy" }).waitFor();
+  });
+
+  test("does not advise a command that needs a running node when the only embedded node is down", async () => {
+    const { overview } = recordedState("healthy");
+    const json = { ...overview, isEmbedded: true, nodes: overview.nodes.slice(0, 1) };
+    const { page } = await openPage(browser, "about:blank");
+    const body = `data: ${JSON.stringify(json)}\n\n`;
+    await page.route("**/api/events", async (route) => {
+      await page.route(/livez|api/, (later) => later.abort());
+      await route.fulfill({ contentType: "text/event-stream", body });
+    });
+    await page.goto(`${address}/healthy/`);
+    await page.getByText("The cluster has no other node").waitFor();
+    expect(await page.getByRole("status").textContent()).not.toContain("doctor");
   });
 
   test("has no layout shift when its numbers update", async () => {

@@ -18,10 +18,10 @@ test("backs off while a proxy accepts and closes each connection, and still dete
   onTestFinished(() => peer.close());
   let isDown = false;
   peer.onDown = () => (isDown = true);
-  await eventually("several attempts", () => accepted > 6);
+  await eventually("several attempts", async () => accepted > 6);
   await sleep(500);
   // Each of the two connections doubles its delay up to one second. A stall of this process may restart that.
   expect(accepted).toBeLessThan(30 * Math.ceil((performance.now() - startedMs) / 1000));
   proxy.close();
-  await eventually("the refusal", () => isDown);
+  await eventually("the refusal", async () => isDown);
 });

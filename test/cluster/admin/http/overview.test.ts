@@ -9,7 +9,16 @@ function createOverview(nodes: readonly NodeStatus[]) {
   const members = nodes.map(({ id, address }) => ({ id, addresses: [address], role: "voter" }));
   const view = {
     config: {
-      replica: { status: {}, raft: { id: 1, term: 1, members: { members }, committedMembers: {} } },
+      replica: {
+        status: {},
+        raft: {
+          id: 1,
+          term: 1,
+          members: { members },
+          committedMembers: {},
+          status: () => ({ role: "follower", leader: 0 }),
+        },
+      },
     },
     adminUrls: new Map(),
     getLatest: () => ({ atMs: 100_000, nodes }),

@@ -2,14 +2,9 @@
 
 import { useLayoutEffect } from "preact/hooks";
 import { getRows, getTabStop, isVisible, setTabStop } from "../focus.js";
+import { getSavedPlace, type SavedPlace, savePlace } from "../place.js";
 
-/** Stored in the history entry that the user leaves, so that going back or reloading restores it. */
-interface SavedPlace {
-  readonly row: string | undefined;
-  readonly scrollY: number;
-}
-
-/** The same places by the link to their page, for the links that lead back. */
+/** The places that the user has left, by the link to their page. */
 const leftPlaces = new Map<string, SavedPlace>();
 /** The last link that was followed, if it leads back. */
 let returnLink: string | null = null;
@@ -33,23 +28,21 @@ export function stopAwaitingList(): void {
 }
 
 /** Call this before a link on the page `pageLink` is followed. */
-export function savePlace({ target }: Event, pageLink: string): void {
+export function leavePage({ target }: Event, pageLink: string, selected: string | null): void {
   const link = (target as Element).closest("a");
   if (link === null) return;
-  // The links below the list lead on from its last row.
-  const row = link.closest(".more") ? getRows(findList()).at(-1) : link;
-  const place: SavedPlace = { row: row?.dataset.row, scrollY };
-  history.replaceState(place, "");
-  leftPlaces.set(pageLink, place);
+  leftPlaces.set(pageLink, savePlace(link));
   returnLink = link.closest(".breadcrumbs, .previous") ? link.hash : null;
+  // Going back from one key to another returns to the row of that key.
+  if (selected && link.hash.includes("key=")) history.replaceState(null, "");
 }
 
 /** After a navigation, goes to the saved row, to the selected key, or to the top of a new list. */
-export function usePlace(selected: string | null): void {
+export function useListPlace(selected: string | null): void {
   useLayoutEffect(() => {
     const list = findList()!;
     const left = returnLink === location.hash ? leftPlaces.get(returnLink) : undefined;
-    const saved = (history.state as SavedPlace | null) ?? left;
+    const saved = getSavedPlace() ?? left;
     returnLink = null;
     const wanted = saved?.row ?? selected;
     const row = getRows(list).find(({ dataset }) => dataset.row === wanted) ?? getTabStop(list);

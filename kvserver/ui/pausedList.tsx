@@ -1,0 +1,27 @@
+import type { ComponentChildren } from "preact";
+import { useRef, useState } from "preact/hooks";
+
+interface PausedListProps<T> {
+  /** The newest few items. */
+  readonly items: readonly T[];
+  readonly getId: (item: T) => string | number;
+  /** Renders an item as a `details` element, with its ID as the key. */
+  readonly render: (item: T) => ComponentChildren;
+}
+
+/** A list that is not updated while an item is expanded, because newer items would push that one away as it is read. */
+export function PausedList<T>({ items, getId, render }: PausedListProps<T>) {
+  const [isPaused, setIsPaused] = useState(false);
+  const shown = useRef(items);
+  if (!isPaused) shown.current = items;
+  const hasChanged = JSON.stringify(shown.current.map(getId)) !== JSON.stringify(items.map(getId));
+  // The toggle event does not bubble.
+  const onToggle = ({ currentTarget }: Event): void =>
+    setIsPaused((currentTarget as Element).querySelector("details[open]") !== null);
+  return (
+    <>
+      <div onToggleCapture={onToggle}>{shown.current.map(render)}</div>
+      {hasChanged && <p class="quiet">This list has changed. Collapse its entries to update it.</p>}
+    </>
+  );
+}

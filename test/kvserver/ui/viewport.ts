@@ -1,0 +1,10 @@
+import type { Page } from "playwright-core";
+import { expect } from "vitest";
+
+export const getScroll = (page: Page) => page.evaluate<number>("scrollY");
+
+export async function expectInView(page: Page, selector: string): Promise<void> {
+  const { y, height } = (await page.locator(selector).first().boundingBox())!;
+  expect(y).toBeGreaterThanOrEqual(0);
+  expect(y + height).toBeLessThanOrEqual(page.viewportSize()!.height);
+}
