@@ -89,10 +89,12 @@ export interface Overview {
   /** The name of the custom state machine, or null for the key-value store. */
   stateMachine: string | null;
   isEmbedded: boolean;
-  /** True if the request had no login with which to read the store's data. Only the event stream sets it. */
-  needsLogin?: boolean;
+  /** True if the data needs a login link, and the request had no valid token. Only the event stream sets it. */
+  needsLink?: boolean;
+  /** True if the node accepts the request's login, or needs none. False while it loads its users. Only the event stream sets it. */
+  isAdmitted?: boolean;
   /** Why the serving node's copy of the data may be out of date, if it may. */
-  staleCause: "noLeader" | "behind" | null;
+  staleCause: "noLeader" | "loading" | "behind" | null;
   leader: number | null;
   term: number;
   /** True if the user may see only the brief status. Sizes, counts and latencies are then unknown. */

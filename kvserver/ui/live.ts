@@ -19,11 +19,19 @@ export interface Live {
   readonly receivedMs: number;
   /** False while disconnected, in which case `overview` is stale. */
   readonly isLive: boolean;
+  /** True while the node passes its health check, but a request is pending, as during a password prompt. */
+  readonly isWaiting: boolean;
 }
 
 type Update = (change: Partial<Live>) => void;
 
-const connecting: Live = { rejection: null, overview: null, receivedMs: 0, isLive: true };
+const connecting: Live = {
+  rejection: null,
+  overview: null,
+  receivedMs: 0,
+  isLive: true,
+  isWaiting: false,
+};
 
 export const LiveContext = createContext(connecting);
 
@@ -36,7 +44,7 @@ export function useLive(): Live {
     void follow(token, stopped.signal, (change) => {
       // The end of a login is no failure of the node. The stream starts again without the token.
       if (!stopped.signal.aborted && getToken() === token)
-        setLive((last) => ({ ...last, ...change }));
+        setLive((last) => ({ ...last, isWaiting: false, ...change }));
     });
     return () => stopped.abort();
   }, [token]);
@@ -63,8 +71,7 @@ async function follow(token: string | null, signal: AbortSignal, update: Update)
  */
 async function checkAccess(signal: AbortSignal, update: Update): Promise<FetchResult<unknown>> {
   if (!(await isResponding(signal))) return noResponse;
-  const rejection = "Waiting for the node. If the browser asks for a password, enter it.";
-  const timer = setTimeout(() => update({ isLive: false, rejection }), promptSuspectedMs);
+  const timer = setTimeout(() => update({ isLive: false, isWaiting: true }), promptSuspectedMs);
   const result = await fetchResult("api/overview", signal, maxPromptMs);
   clearTimeout(timer);
   return result;
@@ -93,8 +100,8 @@ function readStream(token: string | null, signal: AbortSignal, update: Update): 
       timer = setTimeout(giveUp, maxSilenceMs);
       const overview = JSON.parse(data) as Overview;
       update({ overview, receivedMs: Date.now(), isLive: true, rejection: null });
-      if (token !== null && overview.needsLogin) dropToken(token);
-      if (token === null && overview.needsLogin === false) clearProblem();
+      if (token !== null && overview.needsLink) dropToken(token);
+      if (token === null && overview.isAdmitted) clearProblem();
     });
   });
 }

@@ -3,6 +3,7 @@ import { useEffect } from "preact/hooks";
 import type { Overview } from "../../cluster/admin/apiTypes.js";
 import { manageFocus } from "./focus.js";
 import { Health } from "./health/health.js";
+import { Verdict } from "./health/verdict.js";
 import { Icon, iconPaths, severityNames } from "./icon.js";
 import { Jobs } from "./jobs/jobs.js";
 import { Keys } from "./keys/keys.js";
@@ -77,7 +78,9 @@ function App() {
               </p>
             )}
             <div class={isStale ? "stale" : ""}>
-              {overview === null || !showsStore ? (
+              {overview === null ? (
+                <Verdict live={live} />
+              ) : !showsStore ? (
                 <Health live={live} />
               ) : view === "keys" ? (
                 <Keys parameters={route.parameters} />
@@ -98,9 +101,9 @@ function getClusterName({ clusterName, clusterId }: Overview): string {
   return clusterName || (clusterId === "" ? "unnamed cluster" : `cluster ${clusterId.slice(0, 8)}`);
 }
 
-function getTrouble({ overview, isLive, rejection }: Live): Trouble {
+function getTrouble({ overview, isLive, isWaiting, rejection }: Live): Trouble {
   // A node that asks for a login has not failed.
-  if (rejection) return null;
+  if (rejection || isWaiting) return null;
   if (!isLive) return "critical";
   if (overview === null) return null;
   const { isBrief, leader, verdict, staleCause } = overview;

@@ -9,11 +9,27 @@ import { useLogin } from "./login.js";
 import { OtherNodes } from "./otherNodes.js";
 import { LoginAdvice } from "./problem.js";
 
+const staleCauses = {
+  noLeader: "has no leader",
+  loading: "is loading its data",
+  behind: "is behind the leader",
+};
+
 export function describeStaleCause({ node, staleCause }: Overview): string {
-  return `Node ${node} ${staleCause === "noLeader" ? "has no leader" : "is behind the leader"}`;
+  return `Node ${node} ${staleCauses[staleCause!]}`;
 }
 
-export function Disconnected({ live: { overview, receivedMs } }: { readonly live: Live }) {
+export function Disconnected({ live }: { readonly live: Live }) {
+  const { overview, receivedMs, isWaiting } = live;
+  if (isWaiting)
+    return (
+      <Banner severity="notice" headline="Waiting for the node.">
+        <p>
+          If the browser asks for a password, enter it. {overview && "The data below is stale."}
+        </p>
+        {overview && <OtherNodes overview={overview} />}
+      </Banner>
+    );
   if (overview === null)
     return <Banner severity="critical" headline="This node is not responding." />;
   const headline = `Node ${overview.node} has not responded since ${clockTime(receivedMs)}.`;

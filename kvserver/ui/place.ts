@@ -1,15 +1,13 @@
-/** Restores the scroll position after a reload or going back. The browser can't, because the data arrives later. */
+/** Restores the scroll position after a reload, Back or Forward. The browser can't, because the data arrives later. */
 
 import { useLayoutEffect } from "preact/hooks";
 
-/** Stored in the history entry that the user leaves. */
+/** Stored in the current history entry. */
 export interface SavedPlace {
-  /** The `data-row` attribute of the row from which the user left, if any. */
+  /** The `data-row` attribute of the row that had the focus or was clicked, if any. */
   readonly row: string | undefined;
   readonly scrollY: number;
 }
-
-addEventListener("beforeunload", () => savePlace());
 
 export function savePlace(from = document.activeElement as HTMLElement | null): SavedPlace {
   const place = { row: from?.dataset.row, scrollY };
@@ -21,9 +19,21 @@ export function getSavedPlace(): SavedPlace | null {
   return history.state as SavedPlace | null;
 }
 
+/** Saves the place after each scroll. Call this once the saved place has been restored. Returns a function that stops. */
+export function trackPlace(): () => void {
+  const { hash } = location;
+  const save = (): void => {
+    // After a navigation, the page scrolls because its content is replaced.
+    if (location.hash === hash) savePlace();
+  };
+  addEventListener("scrollend", save);
+  return () => removeEventListener("scrollend", save);
+}
+
 export function useSavedScroll(isLoaded: boolean): void {
   useLayoutEffect(() => {
-    const saved = getSavedPlace();
-    if (isLoaded && saved) scrollTo(0, saved.scrollY);
+    if (!isLoaded) return undefined;
+    scrollTo(0, getSavedPlace()?.scrollY ?? 0);
+    return trackPlace();
   }, [isLoaded]);
 }

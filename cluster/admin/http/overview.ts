@@ -64,6 +64,7 @@ function findStaleCause(
 ): Overview["staleCause"] {
   if (!hasLeader(raft) || findings.some(({ id }) => id === "no-leader")) return "noLeader";
   const own = findings.filter(({ node }) => node === raft.id);
+  if (own.some(({ id }) => id === "node-loading")) return "loading";
   return own.some(({ id }) => id === "node-behind" || id === "node-stalled") ? "behind" : null;
 }
 

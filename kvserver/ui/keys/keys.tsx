@@ -24,7 +24,7 @@ type Place = Readonly<Record<"prefix" | "after", string | null>>;
 
 /** Maps the link to a page to the link to the page before it, because the API pages only forward. */
 const previousPages = new Map<string, string>();
-/** Maps a prefix to the link to its last visited page, to which a breadcrumb leads back. */
+/** Maps a prefix to the link to its last visited page, to which a breadcrumb returns. */
 const lastPages = new Map<string, string>();
 
 /** The key browser. The prefix and the selected key are stored in the URL, so the back button works. */
@@ -180,7 +180,7 @@ function Entries({ page, place, selected }: EntriesProps) {
   );
 }
 
-/** The Up key leads from the first row to the search field. */
+/** The Up key moves from the first row to the search field. */
 function leaveUpward(event: KeyboardEvent): void {
   const [first] = getRows(event.currentTarget as Element);
   if (event.key !== "ArrowUp" || event.target !== first) return;

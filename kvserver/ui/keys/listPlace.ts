@@ -2,11 +2,11 @@
 
 import { useLayoutEffect } from "preact/hooks";
 import { getRows, getTabStop, isVisible, setTabStop } from "../focus.js";
-import { getSavedPlace, type SavedPlace, savePlace } from "../place.js";
+import { getSavedPlace, type SavedPlace, savePlace, trackPlace } from "../place.js";
 
 /** The places that the user has left, by the link to their page. */
 const leftPlaces = new Map<string, SavedPlace>();
-/** The last link that was followed, if it leads back. */
+/** The last link that was followed, if it goes back. */
 let returnLink: string | null = null;
 /** Set while the list that is to get the focus is still loading. */
 let isListAwaited = false;
@@ -55,4 +55,5 @@ export function useListPlace(selected: string | null): void {
     if (hasFocus) row?.focus({ preventScroll: true });
     if (isListAwaited) focusList();
   }, [selected]);
+  useLayoutEffect(trackPlace, [location.hash]);
 }

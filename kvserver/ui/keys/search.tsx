@@ -1,6 +1,5 @@
 import { useEffect, useRef, useState } from "preact/hooks";
 import { isVisible } from "../focus.js";
-import { savePlace } from "../place.js";
 import { linkTo } from "../route.js";
 import { encodeKey } from "./base64.js";
 import { focusList, stopAwaitingList } from "./listPlace.js";
@@ -13,7 +12,6 @@ export function useSearchKey(): void {
       event.preventDefault();
       const field = document.querySelector<HTMLInputElement>("input[type=search]");
       if (field !== null && isVisible(field)) return field.select();
-      savePlace();
       location.hash = "#keys?search";
     };
     addEventListener("keydown", search);

@@ -1,28 +1,9 @@
-import { expect, onTestFinished, test, vi } from "vitest";
-import { FileSnapshotReader } from "../../../raft/persister/snapshot/snapshotReader.js";
+import { expect, onTestFinished, test } from "vitest";
 import { eventually } from "../../support/eventually.js";
 import { freePorts } from "../../support/freePorts.js";
 import { requestHttp } from "../../support/httpClient.js";
 import { InProcessCluster } from "../../support/inProcessCluster.js";
-
-/** Makes a method of all snapshot readers wait until the returned function is called. */
-function stall(method: "verify" | "read"): () => void {
-  const { prototype } = FileSnapshotReader;
-  const original = prototype[method] as (...args: unknown[]) => Promise<never>;
-  let resume!: () => void;
-  const resumed = new Promise<void>((resolve) => (resume = resolve));
-  const spy = vi.spyOn(prototype, method).mockImplementation(function (
-    this: unknown,
-    ...args: unknown[]
-  ) {
-    return resumed.then(() => original.apply(this, args));
-  });
-  onTestFinished(() => {
-    resume();
-    spy.mockRestore();
-  });
-  return resume;
-}
+import { stallSnapshots } from "../../support/stallSnapshots.js";
 
 test("a starting node is live on both HTTP ports, and says why it is not ready", async () => {
   const [adminPort] = await freePorts(1);
@@ -42,7 +23,7 @@ test("a starting node is live on both HTTP ports, and says why it is not ready",
       ),
     );
   const areOk = async (path: string) => (await get(path)).every((text) => text === "200 ok");
-  const [verify, load] = [stall("verify"), stall("read")];
+  const [verify, load] = [stallSnapshots("verify"), stallSnapshots("read")];
 
   const started = cluster.start(0);
   await eventually("the node to be live", () => areOk("/livez"));

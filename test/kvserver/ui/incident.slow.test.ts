@@ -3,12 +3,14 @@ import { Readable } from "node:stream";
 import type { Browser, Page } from "playwright-core";
 import { afterAll, afterEach, beforeAll, describe, expect, test } from "vitest";
 import { Queue } from "../../../clerk/recipes/index.js";
+import { command as role } from "../../../cli/role.js";
 import { command as user } from "../../../cli/user.js";
 import { createAdminToken } from "../../../cluster/admin/http/adminTokens.js";
 import { AccessMethods } from "../../../proto/index.js";
 import { getAdminLink } from "../../support/adminLink.js";
 import { eventually } from "../../support/eventually.js";
 import { startNodes, startProcesses } from "../../support/fixtures.js";
+import { stallSnapshots } from "../../support/stallSnapshots.js";
 import { runInTerminal } from "../../support/terminal.js";
 import { chromiumPath, openPage, startBrowser } from "./browser.js";
 import { paste } from "./paste.js";
@@ -137,6 +139,8 @@ describe.skipIf(chromiumPath === null)("the admin UI in an incident", () => {
     });
     await page.getByText("If the browser asks for a password").waitFor();
     expect(await page.title()).not.toContain("⚠");
+    // The node may merely be slow, so its data stays.
+    expect(await page.locator(".stale").getByRole("region", { name: "Nodes" }).count()).toBe(1);
     await eventually("the prompt", async () => prompts.length > 0);
     await devTools.send("Fetch.continueWithAuth", {
       requestId: prompts[0]!,
@@ -145,6 +149,32 @@ describe.skipIf(chromiumPath === null)("the admin UI in an incident", () => {
     await page.getByText("Reload the page to log in").waitFor();
     await page.waitForTimeout(3_000);
     expect(prompts).toHaveLength(1);
+  });
+
+  test("a login link outlasts a restart, during which the node knows no users", async () => {
+    const secret = randomBytes(32).toString("hex");
+    const cluster = await startNodes(1, { adminPort: -1, snapshotLogBytes: 1_000 }, { secret });
+    await cluster.clerk({ secret }).put("price", "1".repeat(2_000));
+    await eventually("a snapshot", async () => cluster.node(0).raft.status().snapshotIndex > 0);
+    // The node admits nobody until it has replayed this change.
+    const env = { KV_NODES: cluster.nodesFile, KV_SECRET: secret };
+    expect((await runInTerminal(role, ["set", "app", "--read", "app/"], { env })).code).toBe(0);
+    const token = createAdminToken(secret, Date.now() + 600_000);
+    const { page } = await openPage(
+      browser,
+      `http://127.0.0.1:${cluster.node(0).adminPort}/#token=${token}`,
+    );
+    await page.getByRole("link", { name: "Keys" }).click();
+    await page.getByRole("link", { name: "price" }).waitFor();
+    await cluster.stopAll();
+    await page.getByRole("heading", { name: "has not responded" }).waitFor();
+    const resume = stallSnapshots("read");
+    await cluster.start(0);
+    await page.getByRole("heading", { name: "Node 0 is loading its data" }).waitFor();
+    resume();
+    await cluster.clerk({ secret }).put("later", "");
+    await page.getByRole("link", { name: "later" }).waitFor();
+    expect(await page.getByText("rejected").count()).toBe(0);
   });
 
   test("a password ends the notice of an expired link", async () => {

@@ -6,7 +6,7 @@ import { getAdminLink } from "../../support/adminLink.js";
 import { eventually } from "../../support/eventually.js";
 import { startNodes } from "../../support/fixtures.js";
 import { chromiumPath, openPage, press, startBrowser } from "./browser.js";
-import { expectInView, getScroll } from "./viewport.js";
+import { expectInView, getScroll, scroll } from "./viewport.js";
 
 const expectFocus = (page: Page, hasText: string) =>
   page.locator(":is(a, summary, pre):focus", { hasText }).waitFor();
@@ -128,7 +128,7 @@ describe.skipIf(chromiumPath === null)("the admin UI by keyboard", () => {
   });
 
   test.each(["#keys", "#jobs", "#locks"])(
-    "a reload and going back keep the place in %s",
+    "a reload, Back and Forward keep the place in %s",
     async (view) => {
       const { page } = await open(view, (clerk) =>
         Promise.all(
@@ -141,16 +141,22 @@ describe.skipIf(chromiumPath === null)("the admin UI by keyboard", () => {
       );
       const last = page.getByText("name-99").first();
       await last.waitFor();
-      await page.evaluate("scrollTo(0, 2000)");
+      const expectScroll = async (y: number) => {
+        await last.waitFor();
+        expect(await getScroll(page)).toBe(y);
+      };
+      await scroll(page, 2000);
       await page.reload();
-      await last.waitFor();
-      expect(await getScroll(page)).toBe(2000);
-      if (view === "#keys") return;
-      await press(page, "/");
-      await page.locator(".rows").waitFor();
+      await expectScroll(2000);
       await page.goBack();
-      await page.locator("td", { hasText: "name-99" }).waitFor();
-      expect(await getScroll(page)).toBe(2000);
+      await page.getByRole("heading", { name: "Nodes" }).waitFor();
+      await page.goForward();
+      await expectScroll(2000);
+      await scroll(page, 0);
+      await page.getByRole("link", { name: "Health" }).click();
+      await page.getByRole("heading", { name: "Nodes" }).waitFor();
+      await page.goBack();
+      await expectScroll(0);
     },
   );
 });

@@ -98,7 +98,7 @@ describe.skipIf(chromiumPath === null)("the key browser", () => {
     await expectInView(page, "a:focus");
   });
 
-  test("a breadcrumb leads back to the place that was left", async () => {
+  test("a breadcrumb returns to the place that was left", async () => {
     const page = await open("many/");
     await getRow(page, "k250/").focus();
     const scroll = await getScroll(page);

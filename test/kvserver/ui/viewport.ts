@@ -8,3 +8,10 @@ export async function expectInView(page: Page, selector: string): Promise<void> 
   expect(y).toBeGreaterThanOrEqual(0);
   expect(y + height).toBeLessThanOrEqual(page.viewportSize()!.height);
 }
+
+export async function scroll(page: Page, y: number): Promise<void> {
+  await page.evaluate(`new Promise((resolve) => {
+    addEventListener("scrollend", () => resolve(), { once: true });
+    scrollTo(0, ${y});
+  })`);
+}

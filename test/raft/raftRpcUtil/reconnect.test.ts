@@ -5,7 +5,7 @@ import { RaftRpcUtil } from "../../../raft/raftRpcUtil/index.js";
 import { eventually } from "../../support/eventually.js";
 import { listenOnLoopback } from "../../support/listen.js";
 
-test("backs off while a proxy accepts and closes each connection, and still detects a refusal", async () => {
+test("backs off while a proxy accepts and closes each connection, and still detects a closed port", async () => {
   let accepted = 0;
   const proxy = createServer((socket) => {
     accepted++;
@@ -23,5 +23,5 @@ test("backs off while a proxy accepts and closes each connection, and still dete
   // Each of the two connections doubles its delay up to one second. A stall of this process may restart that.
   expect(accepted).toBeLessThan(30 * Math.ceil((performance.now() - startedMs) / 1000));
   proxy.close();
-  await eventually("the refusal", async () => isDown);
+  await eventually("ECONNREFUSED", async () => isDown);
 });
