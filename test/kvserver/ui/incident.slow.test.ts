@@ -254,8 +254,9 @@ describe.skipIf(chromiumPath === null)("the admin UI in an incident", () => {
     await expectToFit(page);
     const commands = await Promise.all(letters.map((it) => it.locator(".command").textContent()));
     expect(await letters[3]!.textContent()).toContain("$'…'");
-    const filledIn = ["", "", `mail "--it's"`, "mail $'a\\x09z'"];
-    for (const [at, command] of commands.entries())
-      expect(await paste(command!.replace("QUEUE ID", () => filledIn[at]!))).toBe("retried: 1\n");
+    for (const command of commands.slice(0, 3))
+      expect(await paste(command!.replace("QUEUE ID", `mail "--it's"`))).toBe("retried: 1\n");
+    const escaped = commands[3]!.replace("QUEUE ID", () => "mail $'a\\x09z'");
+    expect(await paste(escaped, "/bin/bash")).toBe("retried: 1\n");
   });
 });

@@ -3,8 +3,8 @@ import { promisify } from "node:util";
 import { mprpcScript } from "../../support/processCluster.js";
 
 /** Runs a command of the page in a shell without any `KV_` variable. */
-export async function paste(command: string): Promise<string> {
+export async function paste(command: string, shell = "/bin/sh"): Promise<string> {
   const script = `npx() { shift; "$NODE" "$CLI" "$@"; }; ${command}`;
-  const env = { PATH: process.env.PATH, NODE: process.execPath, CLI: mprpcScript };
-  return (await promisify(execFile)("bash", ["--norc", "-c", script], { env })).stdout;
+  const env = { NODE: process.execPath, CLI: mprpcScript };
+  return (await promisify(execFile)(shell, ["-c", script], { env })).stdout;
 }
