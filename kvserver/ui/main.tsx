@@ -81,7 +81,7 @@ function App() {
               {overview === null ? (
                 <Verdict live={live} />
               ) : !showsStore ? (
-                <Health live={live} />
+                <Health live={live} overview={overview} />
               ) : view === "keys" ? (
                 <Keys parameters={route.parameters} />
               ) : view === "jobs" ? (

@@ -30,7 +30,7 @@ export function trackPlace(): () => void {
   return () => removeEventListener("scrollend", save);
 }
 
-export function useSavedScroll(isLoaded: boolean): void {
+export function useSavedScroll(isLoaded = true): void {
   useLayoutEffect(() => {
     if (!isLoaded) return undefined;
     scrollTo(0, getSavedPlace()?.scrollY ?? 0);

@@ -24,30 +24,23 @@ const soonDays = 60;
 const nowWithinMs = 60_000;
 
 /** The health view: summary and findings first, then supporting details in troubleshooting order. */
-export function Health({ live }: { readonly live: Live }) {
-  const { overview, isLive } = live;
-  useSavedScroll(overview !== null);
+export function Health({ live, overview }: { readonly live: Live; readonly overview: Overview }) {
+  useSavedScroll();
   return (
     <>
       <Verdict live={live} />
-      {isLive && overview?.staleCause && (
+      {live.isLive && overview.staleCause && (
         <div class="row">
           <Card title={describeStaleCause(overview)}>
             <OtherNodes overview={overview} />
           </Card>
         </div>
       )}
-      {overview !== null && (
-        <div>
-          <div class="row">
-            <Nodes overview={overview} />
-            {!overview.isBrief && overview.nodes.length > 1 && (
-              <Connectivity nodes={overview.nodes} />
-            )}
-          </div>
-          {!overview.isBrief && <Details overview={overview} />}
-        </div>
-      )}
+      <div class="row">
+        <Nodes overview={overview} />
+        {!overview.isBrief && overview.nodes.length > 1 && <Connectivity nodes={overview.nodes} />}
+      </div>
+      {!overview.isBrief && <Details overview={overview} />}
     </>
   );
 }

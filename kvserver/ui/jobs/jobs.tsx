@@ -12,8 +12,7 @@ import { Command } from "../command.js";
 import { count, counted, span } from "../format.js";
 import { PausedList } from "../pausedList.js";
 import { useSavedScroll } from "../place.js";
-import { Problem } from "../problem.js";
-import { RequestFailure } from "../requestFailure.js";
+import { RequestStatus } from "../requestFailure.js";
 import { Table } from "../table.js";
 
 const pollMs = 5000;
@@ -23,14 +22,14 @@ const overdueAfterMs = 10_000;
 export function Jobs() {
   const { value, error } = usePolled<JobOverview>("api/jobs", pollMs);
   useSavedScroll(value !== null);
-  if (value === null)
-    return error === null ? <p class="quiet">Loading…</p> : <Problem text={error} />;
+  const status = <RequestStatus value={value} error={error} />;
+  if (value === null) return status;
   const { queues, schedules, nowMs, isTruncated, showsAll } = value;
   const isComplete = showsAll && !isTruncated;
   const withDeadLetters = queues.filter(({ dead }) => dead > 0);
   return (
     <div class="stack jobs">
-      <RequestFailure value={value} error={error} />
+      {status}
       {!showsAll && <p class="quiet">Only the queues and schedules that you may read are shown.</p>}
       {isTruncated && <p class="trouble">The lists were truncated to limit the node's load.</p>}
       <Card title="Queues">

@@ -5,7 +5,7 @@ import { Command } from "../command.js";
 import { isVisible } from "../focus.js";
 import { bytes, count, span } from "../format.js";
 import { PausedList } from "../pausedList.js";
-import { RequestFailure } from "../requestFailure.js";
+import { RequestStatus } from "../requestFailure.js";
 import { decodeKey, maxQueryLength } from "./base64.js";
 import { formatJson } from "./json.js";
 
@@ -53,8 +53,7 @@ function Details({ keyBase64 }: { readonly keyBase64: string }) {
   const { value: view, error } = usePolled<KeyView>(`api/key?key=${keyBase64}`, pollMs);
   return (
     <>
-      <RequestFailure value={view} error={error} />
-      {view === null && error === null && <p class="quiet">Loading…</p>}
+      <RequestStatus value={view} error={error} />
       {view !== null && (
         <div>
           <Current view={view} />

@@ -9,7 +9,7 @@ import { Command } from "../command.js";
 import { getRows } from "../focus.js";
 import { bytes, counted } from "../format.js";
 import { Icon } from "../icon.js";
-import { RequestFailure } from "../requestFailure.js";
+import { RequestStatus } from "../requestFailure.js";
 import { linkTo } from "../route.js";
 import { decodeKey, maxQueryLength } from "./base64.js";
 import { KeyDetails } from "./keyDetails.js";
@@ -81,8 +81,7 @@ function Listing({ path, place, selected }: ListingProps) {
   return (
     <>
       <Breadcrumbs segments={page?.breadcrumbs ?? []} />
-      <RequestFailure value={page} error={error} />
-      {page === null && error === null && <p class="quiet">Loading…</p>}
+      <RequestStatus value={page} error={error} />
       {page?.readableRanges && <ReadableRanges ranges={page.readableRanges} />}
       {place.after && (
         <p class="previous">

@@ -8,8 +8,7 @@ import { usePolled } from "../api.js";
 import { Card } from "../card.js";
 import { count, span } from "../format.js";
 import { useSavedScroll } from "../place.js";
-import { Problem } from "../problem.js";
-import { RequestFailure } from "../requestFailure.js";
+import { RequestStatus } from "../requestFailure.js";
 import { Table } from "../table.js";
 
 const pollMs = 2000;
@@ -17,8 +16,8 @@ const pollMs = 2000;
 export function Locks({ isStale }: { readonly isStale: boolean }) {
   const { value, error } = usePolled<LeaseList>("api/leases", pollMs);
   useSavedScroll(value !== null);
-  if (value === null)
-    return error === null ? <p class="quiet">Loading…</p> : <Problem text={error} />;
+  const status = <RequestStatus value={value} error={error} />;
+  if (value === null) return status;
   const { leases, watchers, showsAll } = value;
   const held = leases.flatMap((lease) =>
     lease.locks.flatMap(({ holder, ...lock }) => (holder ? [{ lease, holder, ...lock }] : [])),
@@ -40,7 +39,7 @@ export function Locks({ isStale }: { readonly isStale: boolean }) {
     isStale || error !== null ? "unknown" : span(leftMs);
   return (
     <div class="stack">
-      <RequestFailure value={value} error={error} />
+      {status}
       {!showsAll && <p class="quiet">Only your own leases and watchers are shown.</p>}
       {value.omittedCount > 0 && (
         <p class="trouble">
