@@ -50,7 +50,7 @@ export const watchMutants: readonly Mutant[] = [
     breaks: "a live map waits for a heartbeat to reach a revision that changed other keys",
     layer,
     file: "kvserver/watch/watcher.ts",
-    from: "this.options.reportsCatchUp &&",
-    to: "false &&",
+    from: "!this.options.reportsCatchUp ||",
+    to: "this.options.reportsCatchUp ||",
   },
 ];
