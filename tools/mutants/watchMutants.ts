@@ -51,6 +51,6 @@ export const watchMutants: readonly Mutant[] = [
     layer,
     file: "kvserver/watch/watcher.ts",
     from: "!this.options.reportsCatchUp ||",
-    to: "this.options.reportsCatchUp ||",
+    to: "true ||",
   },
 ];
