@@ -3,10 +3,11 @@
 import { readFileSync } from "node:fs";
 import { writeFile } from "node:fs/promises";
 import path from "node:path";
-import { Redis } from "ioredis";
+import { Cluster, Redis } from "ioredis";
 import { describe, expect, onTestFinished, test } from "vitest";
 import { bytes } from "../../clerk/index.js";
 import { start } from "../embed/instances.js";
+import { freePorts } from "../support/freePorts.js";
 import { mprpcScript } from "../support/processCluster.js";
 import { Subprocess } from "../support/subprocess.js";
 import { tempDir } from "../support/tempDir.js";
@@ -15,6 +16,37 @@ import { hasTool } from "../support/tools.js";
 const page = readFileSync("docs/guides/coming-from-redis.md", "utf8");
 const script = /^## Copying your data$.*?^```js\n(.*?)^```$/ms.exec(page)![1]!;
 const importArgs = /(?<=npx mprpc-raft )kv import[^`]*/.exec(page)![0].split(" ");
+
+async function exportAndImport(cwd: string, source: string, args: string[]) {
+  const evaluate = ["--input-type=module", "--eval", source, "export.mjs", ...args];
+  const exported = await new Subprocess(evaluate).result();
+  await writeFile(path.join(cwd, "redis.jsonl"), exported.out);
+  const imported = await new Subprocess([mprpcScript, ...importArgs], { cwd }).result();
+  return { exported, imported };
+}
+
+async function runRedisCli(args: string[]): Promise<string> {
+  const result = await new Subprocess(args, {}, "redis-cli").result();
+  expect(result).toMatchObject({ code: 0 });
+  return result.out;
+}
+
+/** Returns the ports of three primaries. */
+async function startRedisCluster(cwd: string): Promise<number[]> {
+  const ports = await freePorts(6);
+  const busPorts = ports.splice(3);
+  const servers = ports.map((port, at) => {
+    const listen = `--bind 127.0.0.1 --port ${port} --cluster-port ${busPorts[at]}`;
+    const cluster = `--cluster-enabled yes --cluster-config-file ${port}.conf`;
+    const args = [...`${listen} ${cluster}`.split(" "), "--save", ""];
+    return new Subprocess(args, { cwd }, "redis-server");
+  });
+  await Promise.all(servers.map((server) => server.prints("to accept connections")));
+  const addresses = ports.map((port) => `127.0.0.1:${port}`);
+  await runRedisCli(["--cluster", "create", ...addresses, "--cluster-yes"]);
+  await Promise.all(servers.map((server) => server.prints("Cluster state changed: ok")));
+  return ports;
+}
 
 async function setUp() {
   const cwd = tempDir();
@@ -31,11 +63,7 @@ async function setUp() {
       Redis.prototype.scanBufferStream = async function* (options) {
         for await (const keys of scan.call(this, options)) { ${onPage} }
       };`;
-    const evaluate = ["--input-type=module", "--eval", faults + script, "export.mjs", socket];
-    const exported = await new Subprocess(evaluate).result();
-    await writeFile(path.join(cwd, "redis.jsonl"), exported.out);
-    const imported = await new Subprocess([mprpcScript, ...importArgs], { cwd }).result();
-    return { exported, imported };
+    return exportAndImport(cwd, faults + script, [socket]);
   }
   return { redis, clerk, copy };
 }
@@ -79,6 +107,43 @@ describe.runIf(hasTool("redis-server"))("copying from Redis", () => {
       'skipped the list "todo"',
     ]);
     expect(await clerk.getMany(["a", "todo", "image"])).toEqual(["1", undefined, undefined]);
+  });
+
+  test("clamps a deadline beyond the year 9999", async () => {
+    const { redis, clerk, copy } = await setUp();
+    const ttlsMs = ["300000000000000", "9000000000000000000"];
+    for (const ttlMs of ttlsMs) await redis.set(ttlMs, "kept", "PX", ttlMs);
+    const { exported, imported } = await copy("yield keys;");
+    expect([exported.code, imported.code]).toEqual([0, 0]);
+    for (const key of ttlsMs) {
+      const { ttlMs } = (await clerk.getEntry(key))!;
+      expect(new Date(Date.now() + ttlMs!).getUTCFullYear()).toBe(9999);
+    }
+  });
+
+  test("rejects a Redis Cluster, and copies it one shard at a time", async () => {
+    const cwd = tempDir();
+    const ports = await startRedisCluster(cwd);
+    const redis = new Cluster([{ host: "127.0.0.1", port: ports[0] }]);
+    onTestFinished(() => redis.disconnect());
+    const keys = Array.from({ length: 300 }, (_, at) => `key:${at}`);
+    await Promise.all(keys.map((key) => redis.set(key, key)));
+    const { clerk } = await start({ dataDir: path.join(cwd, "store") });
+
+    const rejected = await exportAndImport(cwd, script, [`redis://127.0.0.1:${ports[0]}`]);
+    expect(rejected.exported).toMatchObject({ code: 1, out: "" });
+    expect(rejected.exported.err).toContain("--shard");
+    expect(await clerk.count()).toBe(0);
+
+    const listNodes = /(?<=`redis-cli )[^`]*/.exec(page)![0].replace("HOST", "127.0.0.1");
+    const nodes = await runRedisCli(listNodes.replace("PORT", `${ports[0]}`).split(" "));
+    const exportShard = /(?<=`node export.mjs )[^`]*--shard/.exec(page)![0];
+    for (const [address] of nodes.matchAll(/\S+(?=@\S+ \S*master)/g)) {
+      const args = exportShard.replace("HOST:PORT", address).split(" ");
+      const { exported, imported } = await exportAndImport(cwd, script, args);
+      expect([exported.code, imported.code]).toEqual([0, 0]);
+    }
+    expect(await clerk.getMany(keys)).toEqual(keys);
   });
 
   test("imports nothing after a lost connection", async () => {
