@@ -54,6 +54,32 @@ test("keys from several parts sort part by part, and don't collide", async () =>
   expect(await run("toKey", scenario)).toEqual(passed);
 });
 
+const binaryProducts = `
+  const products = clerk.json("product/");
+  const binaryKeys = times(100, (at) => Buffer.of(0x70 + at, 0xff));
+  await Promise.all(binaryKeys.map((key, price) => products.put(key, { price })));`;
+
+test("pagination finds each binary key once, with its cursor in a URL", async () => {
+  const scenario = `
+    const prices = [];
+    let query = "";
+    while (query !== undefined && prices.length <= 100) {
+      const page = await getPage(10, new URLSearchParams(query).get("after"));
+      const { entries, next } = JSON.parse(JSON.stringify(page));
+      prices.push(...entries.map(({ value }) => value.price));
+      query = next === undefined ? undefined : "after=" + next;
+    }
+    assert.deepEqual(prices, times(100, (at) => at));`;
+  expect(await run("getPage", scenario, binaryProducts)).toEqual(passed);
+});
+
+test("the migration loop updates binary keys", async () => {
+  const scenario = `
+    assert.deepEqual(await products.getMany(binaryKeys), times(100, (price) => ({ price, currency: "EUR" })));
+    assert.equal(await products.count(), 100);`;
+  expect(await run("migratePage", scenario, binaryProducts)).toEqual(passed);
+});
+
 test("the non-unique index matches its records after concurrent changes", async () => {
   const scenario = `
     await clerk.deleteRange({ prefix: "" });
