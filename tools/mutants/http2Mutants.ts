@@ -96,7 +96,7 @@ export const http2Mutants: readonly Mutant[] = [
   },
   {
     name: "end of an upload is not confirmed",
-    breaks: "a canceled grpc-js upload is saved as complete",
+    breaks: "a canceled upload is saved as complete",
     layer,
     file: "rpc/http2/serverStreams.ts",
     from: "owner?.mayEndToCancel === true",
