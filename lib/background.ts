@@ -11,8 +11,12 @@ export function bindContext(task: () => void): () => void {
   return () => context.runInAsyncScope(task);
 }
 
-/** The symbols under which Node.js keeps the values of `AsyncLocalStorage` in a resource, before and since version 24. */
-const storageKeys: ReadonlySet<string | undefined> = new Set(["kResourceStore", "context_frame"]);
+/** The symbols under which Node.js keeps the values of `AsyncLocalStorage` in a resource. */
+const storageKeys: ReadonlySet<string | undefined> = new Set([
+  "kResourceStore", // Before Node.js 24.
+  "context_frame", // Since Node.js 24.
+  "kAsyncLocalStorageContext", // Node.js 26 with --no-async-context-frame.
+]);
 
 /**
  * Returns a context without `AsyncLocalStorage` values. This module may be loaded while a request is served, and
