@@ -1,4 +1,4 @@
-import { releaseRequests } from "./client/requestSource.js";
+import { getCallError, releaseRequests } from "./client/requestSource.js";
 import type { CallOptions, MprpcController } from "./mprpcController.js";
 import type { MethodDescriptor, RpcChannel, StreamFlow, StreamSink } from "./service.js";
 import { MessageQueue } from "./streams/messageQueue.js";
@@ -22,13 +22,17 @@ export class MessageStream<Res> implements AsyncIterableIterator<Res, undefined>
   #ended = false;
 
   /** Starts the call. @internal */
-  constructor(start: (sink: StreamSink<Res>) => StreamFlow, controller: MprpcController) {
+  constructor(
+    start: (sink: StreamSink<Res>) => StreamFlow,
+    controller: MprpcController,
+    request?: unknown,
+  ) {
     this.controller = controller;
     const messages = new MessageQueue<Res>((cost) => flow.grant(cost));
     this.#messages = messages;
     const flow = start({
       onMessage: (message, cost) => messages.push(message, cost),
-      onEnd: () => this.#onEnd(),
+      onEnd: () => this.#onEnd(request),
     });
   }
 
@@ -54,11 +58,11 @@ export class MessageStream<Res> implements AsyncIterableIterator<Res, undefined>
     return result;
   }
 
-  #onEnd(): void {
+  #onEnd(request: unknown): void {
     this.#ended = true;
     const { controller } = this;
     controller.settleReplyMetadata();
-    const error = controller.failed() ? controller.error() : undefined;
+    const error = controller.failed() ? getCallError(request, controller) : undefined;
     if (controller.isCanceled() || controller.signal?.aborted === true) {
       this.#messages.cancel(error);
     } else this.#messages.end(error);
@@ -83,5 +87,5 @@ export function callServerStream<Req, Res>(
         report();
       },
     });
-  return new MessageStream(start, controller);
+  return new MessageStream(start, controller, request);
 }

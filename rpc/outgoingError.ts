@@ -12,8 +12,8 @@ export function markOutgoing(error: RpcError): void {
   Object.defineProperty(error, outgoing, { value: true });
 }
 
-export function isOutgoing(thrown: unknown): thrown is RpcError {
-  return thrown instanceof RpcError && outgoing in thrown;
+export function isOutgoing(error: RpcError): boolean {
+  return outgoing in error;
 }
 
 /** Returns the status that the client of a handler receives for this exception. */

@@ -2,6 +2,8 @@ import { isSet } from "node:util/types";
 import { captureContext } from "../../lib/background.js";
 import { Fifo } from "../../lib/fifo.js";
 import { EncodedMessage } from "../encodedMessage.js";
+import type { MprpcController } from "../mprpcController.js";
+import { isOutgoing } from "../outgoingError.js";
 import { streamsRequests, type Codec, type MethodDescriptor } from "../service.js";
 import { RpcError, RpcStatus } from "../status.js";
 import { deferErrors, isAsyncIterable, iterate } from "../streamSource.js";
@@ -27,6 +29,8 @@ export class RequestSource<Req = unknown> implements AsyncIterable<Req> {
   #first: Pulled | undefined;
   #begun = false;
   #holders = 0;
+  /** An unmasked copy of the RpcError that the application's iterator has thrown, unless that came from another call. */
+  #ownError: RpcError | null = null;
 
   constructor(requests: Requests<Req>, codec: Codec<unknown>) {
     const isCollection = Array.isArray(requests) || isSet(requests);
@@ -92,6 +96,13 @@ export class RequestSource<Req = unknown> implements AsyncIterable<Req> {
     return { [Symbol.asyncIterator]: () => ({ next }) };
   }
 
+  /** Returns the application's own error if it is the `cause` of the call's failure, otherwise null. */
+  findOwnError(cause: unknown): RpcError | null {
+    const own = this.#ownError;
+    // The cause is the copy if it has already passed through an interceptor.
+    return own !== null && (cause === own.cause || cause === own) ? own : null;
+  }
+
   #begin(): void {
     if (!this.replayable) {
       const text = "cannot retry call: request stream already consumed";
@@ -107,9 +118,15 @@ export class RequestSource<Req = unknown> implements AsyncIterable<Req> {
   }
 
   async #pull(): Pulled {
-    const next = this.#open().next();
-    // Don't await a synchronous result: another call's generator could overwrite a shared buffer before it is encoded.
-    const result = "then" in next ? await next : next;
+    let result: IteratorResult<unknown>;
+    try {
+      const next = this.#open().next();
+      // Don't await a synchronous result: another call's generator could overwrite a shared buffer before it is encoded.
+      result = "then" in next ? await next : next;
+    } catch (thrown) {
+      if (thrown instanceof RpcError && !isOutgoing(thrown)) this.#ownError = thrown.forward();
+      throw thrown;
+    }
     if (result.done === true) return result;
     const { value } = result;
     if (value instanceof EncodedMessage) return { value };
@@ -153,6 +170,15 @@ export function holdRequests<Req>(method: MethodDescriptor, request: Req): Req {
 /** Must be called with the result of `holdRequests` after the last attempt. */
 export function releaseRequests(request: unknown): void {
   if (request instanceof RequestSource) request.release();
+}
+
+/**
+ * Returns the error that a stub throws for a failed call. If the call's request stream has thrown it, it does not
+ * describe the other service, so a handler may let it escape.
+ */
+export function getCallError(request: unknown, controller: MprpcController): RpcError {
+  const own = request instanceof RequestSource ? request.findOwnError(controller.cause) : null;
+  return own ?? controller.error();
 }
 
 /** Wraps the application's request stream for passing to a channel. @internal */

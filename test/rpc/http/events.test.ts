@@ -2,6 +2,8 @@ import { once } from "node:events";
 import { get, type IncomingMessage } from "node:http";
 import { PassThrough } from "node:stream";
 import { expect, test } from "vitest";
+import { RpcError, RpcStatus } from "../../../rpc/index.js";
+import { requestHttp } from "../../support/httpClient.js";
 import { until } from "../support.js";
 import { start } from "./support.js";
 
@@ -13,4 +15,12 @@ test("an idle source of server-sent events is closed when its client leaves", as
   expect(String(await once(response, "data"))).toBe("data: 1\n\n");
   response.destroy();
   await until(() => events.destroyed, "the source to close");
+});
+
+test("an RpcError among server-sent events counts as thrown", async () => {
+  async function* events() {
+    yield new RpcError(RpcStatus.NOT_FOUND, "no such feed");
+  }
+  const { url } = await start({}, { pages: { "/events": events } });
+  expect(await requestHttp(`${url}/events`)).toMatchObject({ status: 404, text: "no such feed\n" });
 });

@@ -7,9 +7,11 @@ import {
   RpcError,
   RpcStatus,
   type Interceptor,
+  type RpcChannel,
 } from "../../../rpc/index.js";
 import { requestHttp } from "../../support/httpClient.js";
 import { start } from "../http/support.js";
+import { echo, join, keys, startUpload } from "../requestSupport.js";
 import { collect, Feed, get, watch } from "../streamSupport.js";
 import { deadPort, openChannel, serve, until } from "../support.js";
 
@@ -111,4 +113,78 @@ test("the error of a page's outgoing call is masked", async () => {
   const { url, errors } = await start({}, { pages: { "/pay": () => get(bank.channel, "k") } });
   expect(await requestHttp(`${url}/pay`)).toMatchObject({ status: 500, text: "internal error\n" });
   expect(errors).toHaveLength(1);
+});
+
+type Parts = Parameters<typeof join>[1];
+
+/** Returns an interceptor that replaces the request stream. */
+const mapRequests =
+  (convert: (requests: AsyncIterable<unknown>) => unknown): Interceptor =>
+  (next) =>
+  async (call) =>
+    next({ ...call, request: await convert(call.request as AsyncIterable<unknown>) });
+
+async function* relay(requests: AsyncIterable<unknown>) {
+  yield* requests;
+}
+
+async function toArray(requests: AsyncIterable<unknown>): Promise<unknown[]> {
+  const all: unknown[] = [];
+  for await (const request of requests) all.push(request);
+  return all;
+}
+
+describe.each(
+  Object.entries<(channel: RpcChannel, parts: Parts) => Promise<unknown>>({
+    "client-streaming": join,
+    bidirectional: (channel, parts) => toArray(echo(channel, parts)),
+  }),
+)("a handler that feeds a %s call", (_, send) => {
+  const invalid = new RpcError(RpcStatus.INVALID_ARGUMENT, "a row is empty", { reason: "empty" });
+
+  async function startImporter(createParts: () => Parts, interceptors: Interceptor[]) {
+    const backend = interceptChannel((await startUpload()).channel, ...interceptors);
+    const feed = new Feed();
+    feed.get = () => send(backend, createParts()).then(() => ({}));
+    return serve([feed]);
+  }
+
+  function* failingParts() {
+    yield* keys("a");
+    throw invalid;
+  }
+
+  async function* failingAsyncParts() {
+    yield* failingParts();
+  }
+
+  describe.each([
+    ["directly", []],
+    ["through an interceptor", [passThrough]],
+    ["through an interceptor that wraps the requests", [mapRequests(relay)]],
+    ["through an interceptor that buffers the requests", [mapRequests(toArray)]],
+  ])("%s", (_, interceptors) => {
+    test.each([failingParts, failingAsyncParts])("sends the error of %o", async (createParts) => {
+      const { channel, errors } = await startImporter(createParts, interceptors);
+      await expect(get(channel, "k")).rejects.toMatchObject({
+        code: "INVALID_ARGUMENT",
+        message: "a row is empty",
+        reason: "empty",
+      });
+      expect(errors).toEqual([]);
+    });
+
+    test("masks the error of a call that its generator makes", async () => {
+      const bank = await startBank();
+      const { channel } = await startImporter(async function* () {
+        yield { Key: (await get(bank.channel, "k")).Value };
+      }, interceptors);
+      await expect(get(channel, "k")).rejects.toMatchObject(masked);
+    });
+  });
+
+  test("masks an error that the channel's interceptor throws among the requests", async () => {
+    const { channel } = await startImporter(() => keys("a"), [mapRequests(failingAsyncParts)]);
+    await expect(get(channel, "k")).rejects.toMatchObject(masked);
+  });
 });
