@@ -65,6 +65,22 @@ export const codecMutants: readonly Mutant[] = [
     to: "return [];",
   },
   {
+    name: "a message is stored as JSON",
+    breaks: "its 64-bit integers read back as strings",
+    layer: "codecs",
+    file: "lib/toJson.ts",
+    from: "if (key !== undefined) counter.count++;",
+    to: "",
+  },
+  {
+    name: "append ignores a custom codec",
+    breaks: "plain text is stored beside encrypted values",
+    layer: "codecs",
+    file: "clerk/transaction.ts",
+    from: 'checkBuiltInCodec(view, "append");',
+    to: "",
+  },
+  {
     name: "gen spreads a package's lines into arguments",
     breaks: "a large schema overflows the stack",
     layer: "codecs",
