@@ -39,7 +39,7 @@ export class JsonEdit {
 
   /**
    * Returns the JSON to store for `value`, whose own JSON is `encoded`.
-   * @throws TypeError if it holds the rounded form of a stored integer.
+   * @throws TypeError if it holds the rounded form of a stored integer, or an array item whose unknown fields can't be identified.
    */
   afterEncoding(
     value: unknown,

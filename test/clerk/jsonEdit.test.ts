@@ -60,7 +60,7 @@ describe("the fields that a schema doesn't know", () => {
     const moved = await update(items, z.array(item), (old) => [{ id: 2 }, ...old.toReversed()]);
     expect(moved).toEqual([{ id: 2 }, items[1], items[0]]);
     const sorted = z.array(item).transform((all) => all.toSorted((a, b) => a.id - b.id));
-    expect(await update(items, sorted, (old) => [...old, { id: 2 }])).toEqual([
+    expect(await update(items.toReversed(), sorted, (old) => [...old, { id: 2 }])).toEqual([
       items[1],
       { id: 2 },
       items[0],
@@ -106,26 +106,19 @@ describe("the fields that a schema doesn't know", () => {
     expect(after).toEqual([{ tag: "b", by: "Ada" }]);
   });
 
-  test.each<[string, (tag: string) => string, (a: string, b: string) => number]>([
-    ["normalizes", (tag) => tag.toLowerCase(), () => 0],
-    ["sorts", (tag) => tag, (a, b) => a.localeCompare(b)],
-  ])("are found without a search of an array that the schema %s", async (_, normalize, compare) => {
+  test("are found without a search of an array that the schema sorts", async () => {
     let reads = 0;
     const countReads = <Item extends object>(it: Item): Item =>
       new Proxy(it, { get: (target, name) => (reads++, Reflect.get(target, name)) });
     const schema = z
-      .array(z.object({ kind: z.string(), tag: z.string().transform(normalize) }))
-      .transform((all) => all.toSorted((a, b) => compare(a.tag, b.tag)).map(countReads));
+      .array(z.object({ kind: z.string(), tag: z.string() }))
+      .transform((all) => all.toSorted((a, b) => a.tag.localeCompare(b.tag)).map(countReads));
     const before = Array.from({ length: 500 }, (_item, n) => ({
       kind: "label",
-      tag: `T${999 - n}`,
+      tag: `T${100 + n}`,
       by: n,
     }));
-    expect(await update(before, schema, (old) => old)).toEqual(
-      before
-        .map((it) => ({ ...it, tag: normalize(it.tag) }))
-        .toSorted((a, b) => compare(a.tag, b.tag)),
-    );
+    expect(await update(before, schema, (old) => old.toReversed())).toEqual(before);
     expect(reads).toBeLessThan(100 * before.length);
   });
 
@@ -145,13 +138,13 @@ describe("the fields that a schema doesn't know", () => {
       .array(z.object({ id: z.number(), state: z.string().default("open") }))
       .transform((all) => all.toSorted((a, b) => a.id - b.id).map((it) => new Task(it)));
     const tasks = [
+      { id: 1, state: "done", by: "d" },
       { id: 2, by: "c" },
       { id: 2, state: "done", by: "a" },
       { id: 2, state: "late", by: "b" },
-      { id: 1, state: "done", by: "d" },
     ];
-    expect(await update(tasks, schema, (old) => old)).toEqual(
-      [3, 0, 1, 2].map((at) => ({ state: "open", ...tasks[at] })),
+    expect(await update(tasks, schema, (old) => old.toReversed())).toEqual(
+      [0, 3, 2, 1].map((at) => ({ state: "open", ...tasks[at] })),
     );
   });
 
@@ -209,6 +202,109 @@ describe("the fields that a schema doesn't know", () => {
       await Promise.all([1, 2].map((n) => items.update("k", (it) => ({ ...it, id: it!.id + n }))));
       expect(atob((await clerk.get("k"))!)).toBe('{"id":3,"plan":"pro"}');
     }));
+});
+
+describe("the unknown fields of items that a schema changes", () => {
+  const byEmail = <Item extends { email: string }>(all: Item[]) =>
+    all.toSorted((a, b) => a.email.localeCompare(b.email));
+  const fields = { email: z.string().toLowerCase(), nick: z.string().optional() };
+  const member = z.object(fields);
+  const team = z.array(member).transform(byEmail);
+  const ann = { email: "ann", role: "admin" };
+  const bob = { email: "bob", role: "guest" };
+  const rejection = {
+    code: "INVALID_ARGUMENT",
+    message: expect.stringContaining("a schema that keeps unknown fields"),
+  };
+  type Change = (old: z.output<typeof team>) => unknown;
+
+  const ambiguous: [string, object[], Change][] = [
+    [
+      "two written items are normalized",
+      [ann, bob],
+      ([first, second]) => [{ ...first, email: "Zoe" }, second, { email: "Cy" }],
+    ],
+    ["an item becomes a copy of another", [ann, bob], (old) => [{ email: "Ann" }, ...old]],
+    ["the stored items are not sorted", [bob, ann], (old) => old],
+    ["the stored items are not normalized", [{ ...ann, email: "Zoe" }, bob], (old) => old],
+  ];
+
+  test.each(ambiguous)("fail the write if %s", async (_, before, change) => {
+    await expect(update(before, team, change)).rejects.toMatchObject(rejection);
+  });
+
+  test.each(ambiguous)("are kept by the advised schema if %s", async (_, before, change) => {
+    const loose = z.array(z.looseObject(fields)).transform(byEmail);
+    expect(await update(before, loose, change)).toEqual(loose.parse(change(loose.parse(before))));
+  });
+
+  test("stay with the only item that is normalized", async () => {
+    const after = await update([ann, bob], team, ([first, second]) => [
+      { ...first, email: "Zoe" },
+      second,
+      { email: "cy" },
+    ]);
+    expect(after).toEqual([bob, { email: "cy" }, { email: "zoe", role: "admin" }]);
+  });
+
+  test("don't keep several new items from being normalized", async () => {
+    const after = await update([ann], team, (old) => [{ email: "Cy" }, { email: "Al" }, ...old]);
+    expect(after).toEqual([{ email: "al" }, ann, { email: "cy" }]);
+  });
+
+  test("fail the write if the schema drops an item", async () => {
+    const named = z.array(member).transform((all) => all.filter(({ email }) => email !== ""));
+    const blank = { email: "" };
+    await expect(update([blank, ann], named, (old) => old)).rejects.toMatchObject(rejection);
+    await expect(update([ann], named, (old) => [blank, ...old])).rejects.toMatchObject(rejection);
+    expect(await update([blank, { email: "cy" }], named, (old) => old)).toEqual([{ email: "cy" }]);
+  });
+
+  test("fail the write if only a renamed field tells the items apart", async () => {
+    const renaming = z
+      .array(z.object({ email: z.string().optional(), mail: z.string().optional() }))
+      .transform((all) => byEmail(all.map(({ email, mail }) => ({ email: email ?? mail! }))));
+    const before = [{ mail: "zoe", role: "admin" }, { mail: "cy" }];
+    await expect(update(before, renaming, (old) => old)).rejects.toMatchObject(rejection);
+  });
+
+  test("fail the write of a nested object, a nested array or an instance", async () => {
+    const sorted = <Item>(item: z.ZodType<Item>) =>
+      z
+        .array(item)
+        .transform((all) => all.toSorted((a, b) => inspect(a).localeCompare(inspect(b))));
+    class Member {
+      email = "";
+    }
+    const owners = sorted(z.object({ owner: member }));
+    const instances = sorted(member.transform((it) => Object.assign(new Member(), it)));
+    for (const write of [
+      () => update([{ owner: bob }, { owner: ann }], owners, ([it]) => [{ owner: it!.owner }]),
+      () => update([[bob], [ann]], sorted(z.array(member)), (old) => old),
+      () => update([bob, ann], instances, (old) => old),
+    ])
+      await expect(write()).rejects.toMatchObject(rejection);
+  });
+
+  test("don't fail a write without such items", async () => {
+    expect(await update([bob, ann], team, () => undefined)).toEqual([bob, ann]);
+    expect(await update([bob, ann], team, () => deleteKey)).toBeUndefined();
+    expect(await update([bob, ann], team, (old) => structuredClone(old))).toEqual([
+      { email: "ann" },
+      { email: "bob" },
+    ]);
+    const before = { plan: "pro", team: [{ email: "Bob", nick: "B" }, { email: "Ann" }] };
+    expect(await update(before, z.object({ team }), (old) => old)).toEqual({
+      plan: "pro",
+      team: [{ email: "ann" }, { email: "bob", nick: "B" }],
+    });
+  });
+
+  test("don't fail the read of items that JSON can't represent", async () => {
+    const ids = z.array(z.object({ id: z.coerce.bigint() }));
+    const before = [{ id: "1", note: "one" }, { id: "2" }];
+    expect(await update(before, ids, () => undefined)).toEqual(before);
+  });
 });
 
 describe("a stored integer beyond 2^53", () => {

@@ -327,12 +327,12 @@ export const clerkMutants: readonly Mutant[] = [
     to: "",
   },
   {
-    name: "an update searches an array for each of its items",
-    breaks: "an update of a sorted or normalized array takes quadratic time",
+    name: "an update guesses the origin of an array item",
+    breaks: "a new item gets the unknown fields of another",
     layer,
     file: "clerk/itemOrigins.ts",
-    from: "if (equal.length + column.lacking.length < count) {",
-    to: "if (count < 0) {",
+    from: "if (leftover.length === 1)",
+    to: "if (leftover.length >= 1)",
   },
   {
     name: "transact commits without checking its reads",
