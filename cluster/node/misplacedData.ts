@@ -38,17 +38,12 @@ export async function checkNotCloned(
   found: ReadonlyMap<string, Sighting>,
   survey: Survey,
 ): Promise<void> {
-  const own = canonicalize([
-    ...bootstrap.addresses,
-    ...bootstrap.members.members.flatMap((it) => (it.id === bootstrap.id ? it.addresses : [])),
-  ]);
   const configured = canonicalize([
-    ...own,
+    ...bootstrap.addresses,
     ...bootstrap.members.members.flatMap((it) => it.addresses),
     ...bootstrap.seeds.map(formatAddress),
   ]);
-  const listsOthers = configured.length > own.length;
-  if (!listsOthers || members.some((it) => isAt(it, configured))) return;
+  if (members.some((it) => isAt(it, configured))) return;
   const isOurs = (node: Sighting | undefined): boolean =>
     node !== undefined && node.clusterId === clusterId;
   const running = members.flatMap((it) => it.addresses).find((it) => isOurs(found.get(it)));
@@ -58,8 +53,11 @@ export async function checkNotCloned(
     if (count > 0) await delay(environment, surveyPauseMs);
     if ([...(await survey.run(configured)).values()].some(isOurs)) return;
   }
+  // Without `-i`, `--join` would add a new member.
   const ifMoved =
-    bootstrap.id === undefined ? `add ${running} to "peers"` : `start it with --join ${running}`;
+    bootstrap.id === undefined
+      ? `add ${running} to "peers"`
+      : `start it with -i ${bootstrap.id} --join ${running}`;
   const problem = `the data belongs to the cluster that runs at ${running}, but the configuration lists none of its nodes. To clone a cluster, restore a backup instead of copying a directory. If this node has moved, ${ifMoved}`;
   throw new ConfigError(dataDir, 0, problem);
 }

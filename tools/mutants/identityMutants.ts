@@ -197,8 +197,15 @@ export const identityMutants: readonly Mutant[] = (
       "identity: recorded address taken for a clone",
       "a node whose listed peer is down does not start",
       "cluster/node/misplacedData.ts",
-      " || members.some((it) => isAt(it, configured))",
+      "if (members.some((it) => isAt(it, configured))) return;",
       "",
+    ],
+    [
+      "identity: clone with a one-node config starts",
+      "a copy whose config file lists only itself writes to its original cluster",
+      "cluster/node/misplacedData.ts",
+      "if (running === undefined) return;",
+      "if (running === undefined || configured.length < 2) return;",
     ],
     [
       "identity: renumbered node starts empty",

@@ -127,13 +127,39 @@ describe("a copy of a stopped member's directory", () => {
   });
 });
 
-it("a node whose file lists only itself starts at a new address", async () => {
-  const cluster = await startWithData();
-  await cluster.stop(0);
-  const [line, own] = (await findFreeAddresses(2)) as [Address, Address];
-  const flags = { ...own, addresses: [`127.0.0.1:${own.port}`] };
-  await run(cluster.dataDir, [line], 0, flags);
-  expect(await read(own)).toBe("kept");
+describe("a node whose file lists only itself", () => {
+  it("needs --join for its first start at a new address, because it may be a copy", async () => {
+    const cluster = await startWithData();
+    await cluster.stop(0);
+    const [own] = (await findFreeAddresses(1)) as [Address];
+    const member = cluster.nodes[1]!;
+    await expect(run(cluster.dataDir, [own], 0)).rejects.toThrow(
+      new RegExp(`restore a backup.* -i 0 --join 127.0.0.1:${member.port}`),
+    );
+    const moved = await run(cluster.dataDir, [own], 0, { seeds: [member] });
+    await eventually("the new address to be recorded", async () =>
+      moved.raft.members.members[0]!.addresses.includes(`127.0.0.1:${own.port}`),
+    );
+    expect(await read(own)).toBe("kept");
+    await moved.stop();
+    await run(cluster.dataDir, [own], 0);
+    expect(await read(own)).toBe("kept");
+  });
+
+  it("starts at its recorded address", async () => {
+    const cluster = await startWithData();
+    await cluster.stop(0);
+    await run(cluster.dataDir, [cluster.nodes[0]!], 0);
+    expect(await read(cluster.nodes[0]!)).toBe("kept");
+  });
+
+  it("starts at a new address if it is the only member", async () => {
+    const cluster = await startWithData(1);
+    await cluster.stop(0);
+    const [own] = (await findFreeAddresses(1)) as [Address];
+    await run(cluster.dataDir, [own], 0);
+    expect(await read(own)).toBe("kept");
+  });
 });
 
 it("a stopped cluster starts at new addresses", async () => {
