@@ -86,7 +86,7 @@ test("a unary call ends without a ping", async () => {
 describe.each([
   ["gRPC", createGrpcTransport],
   ["Connect", createConnectTransport],
-])("an upload from connect-node over %s", (_, createTransport) => {
+])("an upload from connect-node over %s", (_protocol, createTransport) => {
   describe.each([joinMethod, echoMethod])("to a $kind method", (method) => {
     test.each([
       ["finishes", "saved"],

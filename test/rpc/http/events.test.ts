@@ -1,6 +1,6 @@
 import { once } from "node:events";
 import { get, type IncomingMessage } from "node:http";
-import { PassThrough } from "node:stream";
+import { PassThrough, Readable } from "node:stream";
 import { expect, test } from "vitest";
 import { RpcError, RpcStatus } from "../../../rpc/index.js";
 import { requestHttp } from "../../support/httpClient.js";
@@ -18,9 +18,7 @@ test("an idle source of server-sent events is closed when its client leaves", as
 });
 
 test("an RpcError among server-sent events counts as thrown", async () => {
-  async function* events() {
-    yield new RpcError(RpcStatus.NOT_FOUND, "no such feed");
-  }
-  const { url } = await start({}, { pages: { "/events": events } });
+  const events = Readable.from([new RpcError(RpcStatus.NOT_FOUND, "no such feed")]);
+  const { url } = await start({}, { pages: { "/events": () => events } });
   expect(await requestHttp(`${url}/events`)).toMatchObject({ status: 404, text: "no such feed\n" });
 });

@@ -163,7 +163,7 @@ describe.each(
     ["through an interceptor", [passThrough]],
     ["through an interceptor that wraps the requests", [mapRequests(relay)]],
     ["through an interceptor that buffers the requests", [mapRequests(toArray)]],
-  ])("%s", (_, interceptors) => {
+  ])("%s", (_route, interceptors) => {
     test.each([failingParts, failingAsyncParts])("sends the error of %o", async (createParts) => {
       const { channel, errors } = await startImporter(createParts, interceptors);
       await expect(get(channel, "k")).rejects.toMatchObject({

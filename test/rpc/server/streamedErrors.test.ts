@@ -41,14 +41,14 @@ describe.each([
     return collect(watch(channel));
   }
 
-  describe.each([...clientTypes, ...connectTypes])("called by %s", (_, open) => {
+  describe.each([...clientTypes, ...connectTypes])("called by %s", (_client, open) => {
     test.each<[string, () => unknown, string[]]>([
       ["yields an RpcError", () => yielding(cut), ["row"]],
       ["ends its generator with an RpcError", () => returning(cut), ["row"]],
       ["has an RpcError in its Readable", () => Readable.from([row, cut, row]), ["row"]],
       ["returns an RpcError", () => cut, []],
       ["resolves to an RpcError", async () => cut, []],
-    ])("fails the call if it %s", async (_, handler, values) => {
+    ])("fails the call if it %s", async (_case, handler, values) => {
       const { channel, feed } = await startAllKinds(open, { interceptors });
       feed.watch = handler;
       expect(await collect(watch(channel))).toMatchObject({ values, error: failure });
