@@ -204,9 +204,17 @@ describe("the fields that a schema doesn't know", () => {
     }));
 });
 
+function byEmail<Item extends { email: string }>(all: Item[]): Item[] {
+  return all.toSorted((a, b) => a.email.localeCompare(b.email));
+}
+
+function sortedArray<Item>(item: z.ZodType<Item>): z.ZodType<Item[]> {
+  return z
+    .array(item)
+    .transform((all) => all.toSorted((a, b) => inspect(a).localeCompare(inspect(b))));
+}
+
 describe("the unknown fields of items that a schema changes", () => {
-  const byEmail = <Item extends { email: string }>(all: Item[]) =>
-    all.toSorted((a, b) => a.email.localeCompare(b.email));
   const fields = { email: z.string().toLowerCase(), nick: z.string().optional() };
   const member = z.object(fields);
   const team = z.array(member).transform(byEmail);
@@ -269,18 +277,14 @@ describe("the unknown fields of items that a schema changes", () => {
   });
 
   test("fail the write of a nested object, a nested array or an instance", async () => {
-    const sorted = <Item>(item: z.ZodType<Item>) =>
-      z
-        .array(item)
-        .transform((all) => all.toSorted((a, b) => inspect(a).localeCompare(inspect(b))));
     class Member {
       email = "";
     }
-    const owners = sorted(z.object({ owner: member }));
-    const instances = sorted(member.transform((it) => Object.assign(new Member(), it)));
+    const owners = sortedArray(z.object({ owner: member }));
+    const instances = sortedArray(member.transform((it) => Object.assign(new Member(), it)));
     for (const write of [
       () => update([{ owner: bob }, { owner: ann }], owners, ([it]) => [{ owner: it!.owner }]),
-      () => update([[bob], [ann]], sorted(z.array(member)), (old) => old),
+      () => update([[bob], [ann]], sortedArray(z.array(member)), (old) => old),
       () => update([bob, ann], instances, (old) => old),
     ])
       await expect(write()).rejects.toMatchObject(rejection);
