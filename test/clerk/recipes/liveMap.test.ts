@@ -156,3 +156,53 @@ test("a binary key fails the first load, and is later reported once and skipped"
     message: expect.stringContaining("\\xff"),
   });
 });
+
+test("no reader can change a value, and the application's own objects stay writable", async () => {
+  const clerk = (await startCluster()).clerk();
+  const defaults = { seats: [1] };
+  const schema = z.object({ features: z.array(z.string()) });
+  const plans = clerk.json(
+    "plan/",
+    schema.transform((plan) => ({ ...plan, defaults })),
+  );
+  await clerk.put("plan/free", '{"features":["read"]}');
+  const map = await liveMap(plans);
+  const changed = new Promise((resolve) => void map.onChange(([it]) => resolve(it!.value)));
+  await clerk.put("plan/paid", '{"features":["read"]}');
+  expect(await changed).toBe(map.get("paid"));
+  for (const plan of map.values()) {
+    expect(() => plan.features.push("delete")).toThrow(TypeError);
+    expect(() => (plan.defaults.seats = [])).toThrow(TypeError);
+  }
+  defaults.seats.push(2);
+  expect(map.get("free")).toEqual({ features: ["read"], defaults: { seats: [1] } });
+});
+
+test("a frozen value keeps its shape at any depth, and shares other objects", async () => {
+  const clerk = (await startCluster()).clerk();
+  let reads = 0;
+  const original = {
+    date: new Date(),
+    bytes: Buffer.of(1),
+    bare: Object.create(null) as object,
+    odd: JSON.parse('{"__proto__":{"admin":true}}') as object,
+    deep: JSON.parse("[".repeat(50_000) + "]".repeat(50_000)) as unknown[],
+    cycle: [] as unknown[],
+    get reads() {
+      return ++reads;
+    },
+  };
+  original.cycle.push(original);
+  await clerk.put("a", "");
+  const map = await liveMap(clerk.withCodec({ encode: () => "", decode: () => original }));
+  const value = map.get("a")!;
+  expect(value.date).toBe(original.date);
+  expect(value.bytes).toBe(original.bytes);
+  expect(value.cycle[0] === value).toBe(true);
+  expect(Object.getPrototypeOf(value.bare)).toBe(null);
+  expect(JSON.stringify(value.odd)).toBe('{"__proto__":{"admin":true}}');
+  expect([value.reads, value.reads]).toEqual([1, 2]);
+  let innermost = value.deep;
+  while (innermost.length > 0) innermost = innermost[0] as unknown[];
+  expect(Object.isFrozen(innermost)).toBe(true);
+});

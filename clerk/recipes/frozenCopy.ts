@@ -1,0 +1,34 @@
+/**
+ * Returns a copy of `root` in which all plain objects and arrays are frozen. Other objects, such as dates and buffers,
+ * are shared with `root`. It copies because a schema or a codec may return objects that belong to the application.
+ */
+export function toFrozenCopy<Value>(root: Value): Value {
+  const copies = new Map<object, object>();
+
+  /** A new copy is still empty. */
+  function getCopy(value: unknown): unknown {
+    if (typeof value !== "object" || value === null) return value;
+    if (!copies.has(value)) {
+      const prototype = Object.getPrototypeOf(value) as object | null;
+      if (Array.isArray(value) && prototype === Array.prototype) copies.set(value, []);
+      else if (prototype === Object.prototype || prototype === null)
+        copies.set(value, Object.create(prototype) as object);
+    }
+    return copies.get(value) ?? value;
+  }
+
+  const result = getCopy(root) as Value;
+  // The loop also visits the entries that it adds, so no depth can overflow the stack.
+  for (const [original, copy] of copies) {
+    if (Array.isArray(copy)) for (const item of original as unknown[]) copy.push(getCopy(item));
+    else
+      for (const name of Reflect.ownKeys(original)) {
+        // An assignment would turn a getter into a constant, and a field named `__proto__` into the prototype.
+        const property = Object.getOwnPropertyDescriptor(original, name)!;
+        if ("value" in property) property.value = getCopy(property.value);
+        Object.defineProperty(copy, name, property);
+      }
+    Object.freeze(copy);
+  }
+  return result;
+}
