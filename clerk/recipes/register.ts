@@ -1,6 +1,6 @@
 import { isUint8Array } from "node:util/types";
 import { anyAborted } from "../../lib/abortListeners.js";
-import { noBytes } from "../../lib/bytes.js";
+import { equalBytes, noBytes } from "../../lib/bytes.js";
 import { getErrorCode } from "../../lib/errors.js";
 import { performance } from "../../lib/timers.js";
 import {
@@ -16,8 +16,8 @@ import { Task, type LeasedTaskOptions, tryCleanup } from "./task.js";
 /**
  * Keeps `key` in the store for as long as this process runs, so that other processes can find it with a `liveMap`. If
  * the key expires or is deleted, it is written again with `value`. After a `put` or `touch`, the key keeps its new value,
- * and is attached to the registration's lease again, unless it has another lease. Resolves after the first write.
- * `timeoutMs` applies only to that write.
+ * and is attached to the registration's lease again, unless it was last seen with another lease, such as that of a later
+ * registration. Resolves after the first write. `timeoutMs` applies only to that write.
  *
  * ```ts
  * await register(clerk.json("instance/"), hostname(), { port });
@@ -61,6 +61,10 @@ export async function register<In, Out>(
   }
   // Another client's value is written back byte for byte, whatever the codec would make of it.
   const raw = namespace.withCodec(bytes);
+  /** The lease of this registration's latest write. It may still hold the key after it has been replaced. */
+  let written = first;
+  /** Whether the key was last seen with another's lease. A `put` then detaches it, but it still belongs to that holder. */
+  let isSuperseded = false;
 
   /** Leaves a key with another lease alone, or two instances that register it would take it from each other forever. */
   async function repair(
@@ -68,8 +72,15 @@ export async function register<In, Out>(
     lease: Lease,
     signal: AbortSignal,
   ): Promise<void> {
+    if (entry?.lease !== undefined) {
+      isSuperseded = written === undefined || !equalBytes(entry.lease, written.id);
+      return;
+    }
+    if (entry === undefined) isSuperseded = false;
+    if (isSuperseded) return;
+    written = lease;
     if (entry === undefined) await namespace.putIfAbsent(key, value, { lease, signal });
-    else if (entry.lease === undefined)
+    else
       await raw
         .transaction()
         .check(key, entry.revision)
@@ -93,7 +104,8 @@ export async function register<In, Out>(
     } catch (error) {
       throw lease.signal.aborted ? lease.signal.reason : error;
     } finally {
-      const deletion = task.signal.aborted ? deleteIfUnleased(raw, key) : undefined;
+      const deletion =
+        task.signal.aborted && !isSuperseded ? deleteIfUnleased(raw, key) : undefined;
       await tryCleanup(Promise.allSettled([deletion, lease.revoke()]));
     }
   });

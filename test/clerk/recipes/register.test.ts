@@ -1,5 +1,6 @@
-import { expect, test } from "vitest";
+import { expect, onTestFinished, test, vi } from "vitest";
 import type { Clerk } from "../../../clerk/index.js";
+import { Namespace } from "../../../clerk/namespace.js";
 import { register } from "../../../clerk/recipes/index.js";
 import { eventually } from "../../support/eventually.js";
 import { connectFragile, startCluster } from "./support.js";
@@ -53,4 +54,55 @@ test("two registrations of one key don't fight over it", async () => {
   for (let count = 0; count < 20; count++) await clerk.put("elsewhere", "");
   await older.stop();
   expect(await clerk.getEntry("me")).toMatchObject({ value: "newer", version: 2 });
+});
+
+test("a superseded registration neither attaches nor deletes its successor's key", async () => {
+  const clerk = (await startCluster()).clerk();
+  const watch = vi.spyOn(Namespace.prototype, "watch");
+  onTestFinished(() => watch.mockRestore());
+  let handled = 0;
+  watch.mockImplementationOnce(function (this: Namespace, key, options) {
+    return this.watch(key, { ...options, onProgress: (revision) => (handled = revision) });
+  });
+  const older = await register(clerk, "me", "older");
+  // This successor is slow to attach its key again.
+  for (const options of [{ lease: await clerk.lease() }, {}]) {
+    const { revision } = await clerk.put("me", "newer", options);
+    await eventually("the event", async () => handled >= revision);
+  }
+  await older.stop();
+  expect(await clerk.getEntry("me")).toMatchObject({ value: "newer", lease: undefined });
+});
+
+test("a registration holds its key again once its successor has stopped", async () => {
+  const clerk = (await startCluster()).clerk();
+  await register(clerk, "me", "older");
+  await (await register(clerk, "me", "newer")).stop();
+  await eventually("the key", () => clerk.has("me"));
+  await clerk.put("me", "changed");
+  await eventually("the lease", async () => (await clerk.getEntry("me"))?.lease);
+  expect(await clerk.get("me")).toBe("changed");
+});
+
+test("a registration is not superseded by its own previous lease", async () => {
+  const clerk = (await startCluster()).clerk();
+  // The first lease outlives its revocation, as it does if that request is lost.
+  const first = await clerk.lease();
+  vi.spyOn(first, "revoke").mockResolvedValue();
+  vi.spyOn(clerk, "lease").mockResolvedValueOnce(first);
+  const watch = vi.spyOn(Namespace.prototype, "watch");
+  onTestFinished(() => watch.mockRestore());
+  const restarted = new Promise((onProgress) => {
+    watch.mockImplementationOnce(() => {
+      throw new Error("the watch has failed");
+    });
+    watch.mockImplementationOnce(function (this: Namespace, key, options) {
+      return this.watch(key, { ...options, onProgress });
+    });
+  });
+  await register(clerk, "me", "here", { onError() {} });
+  await restarted;
+  await clerk.put("me", "changed");
+  await eventually("the lease", async () => (await clerk.getEntry("me"))?.lease);
+  expect(await clerk.get("me")).toBe("changed");
 });
