@@ -321,28 +321,70 @@ test("an object that belongs to no request can be stored again after destroy", a
   expect(await store.get!("a")).toMatchObject({ user: "Ada" });
 });
 
-test.each([-1, hourMs / 10])(
-  "a slow response whose cookie has %i ms left does not shorten a renewed session",
-  async (leftMs) => {
-    const { sessions, load, touch } = await startVisit({ maxAge: hourMs });
-    const slow = await load();
-    await sessions.put("a", dataOf("Ada", { maxAge: hourMs }), { ttlMs: hourMs });
+describe.each(["touch", "save"] as const)("a slow response's %s", (method) => {
+  test.each([
+    [-1, hourMs],
+    [hourMs / 10, hourMs],
+    [hourMs / 10, 2 * hourMs],
+  ])("with %i ms left does not shorten a renewal for %i ms", async (leftMs, maxAge) => {
+    const { sessions, load, count, [method]: store } = await startVisit({ maxAge: hourMs });
+    const [slow, renewed] = [await load(), dataOf("Ada", { maxAge })];
+    await sessions.put("a", renewed, { ttlMs: maxAge });
     Object.assign(slow.cookie, { maxAge: leftMs, originalMaxAge: hourMs });
-    await touch(slow);
-    expect(await ttlOf("once/a")).toBeGreaterThan(hourMs / 2);
-  },
-);
+    await store(Object.assign(slow, { user: "Grace" }));
+    expect(count()[1]).toBeLessThanOrEqual(2);
+    expect(await ttlOf("once/a")).toBeGreaterThan(maxAge / 2);
+    const { expires, originalMaxAge } = renewed.cookie;
+    expect(await sessions.get("a")).toMatchObject({
+      user: method === "save" ? "Grace" : "Ada",
+      cookie: { expires: expires!.toISOString(), originalMaxAge },
+    });
+  });
 
-test("the application can shorten or end a session that another request has renewed", async () => {
-  const { sessions, load, touch } = await startVisit({ maxAge: hourMs });
+  test("can shorten or end a session that another request has renewed", async () => {
+    const { sessions, load, [method]: store } = await startVisit({ maxAge: hourMs });
+    const loaded = await load();
+    await sessions.put("a", dataOf("Ada", { maxAge: hourMs }), { ttlMs: hourMs });
+    loaded.cookie.maxAge = hourMs / 10;
+    await store(loaded);
+    expect(await ttlOf("once/a")).toBeLessThan(hourMs / 2);
+    loaded.cookie.maxAge = 0;
+    await store(loaded);
+    expect(await sessions.has("a")).toBe(false);
+  });
+});
+
+test("a request can take back an extension that it has saved", async () => {
+  const { load, save } = await startVisit({ maxAge: hourMs });
+  const loaded = await load();
+  for (const maxAge of [10 * hourMs, hourMs]) {
+    loaded.cookie.maxAge = maxAge;
+    await save(loaded);
+  }
+  expect(await ttlOf("once/a")).toBeLessThan(2 * hourMs);
+});
+
+test("a slow response does not shorten a renewal of the session that it has created", async () => {
+  const clerk = cluster.clerk();
+  const created = await createSession(new ClerkStore(clerk, { prefix: "new/" }));
+  const [save, key] = [promisify(created.save.bind(created)), `new/${created.id}`];
+  Object.assign(created.cookie, { maxAge: hourMs / 10, originalMaxAge: hourMs });
+  await save();
+  await clerk.json("").put(key, rolling("Ada", hourMs), { ttlMs: hourMs });
+  await save();
+  expect(await ttlOf(key)).toBeGreaterThan(hourMs / 2);
+});
+
+test("a retried save stores the data that it was given, in the order of the calls", async () => {
+  const { sessions, load, save } = await startVisit({ maxAge: hourMs });
   const loaded = await load();
   await sessions.put("a", dataOf("Ada", { maxAge: hourMs }), { ttlMs: hourMs });
+  const first = save(Object.assign(loaded, { user: "first" }));
   loaded.cookie.maxAge = hourMs / 10;
-  await touch(loaded);
-  expect(await ttlOf("once/a")).toBeLessThan(hourMs / 2);
-  loaded.cookie.maxAge = 0;
-  await touch(loaded);
-  expect(await sessions.has("a")).toBe(false);
+  const second = save(Object.assign(loaded, { user: "second" }));
+  loaded.user = "not saved";
+  await Promise.all([first, second]);
+  expect(await sessions.get("a")).toMatchObject({ user: "second" });
 });
 
 test("no number fails a save or a renewal", async () => {
