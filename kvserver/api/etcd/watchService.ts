@@ -138,8 +138,7 @@ export class WatchStream implements StreamSource {
       return this.#reject("mvcc: duplicate watch ID provided on the WatchStream");
     const controller = new MprpcController();
     controller.origin = this.#controller.origin;
-    // Revision 1 is the empty store.
-    const from = request.start_revision === 1n ? 2 : toNumber(request.start_revision);
+    const from = toNumber(request.start_revision);
     const translated = { ranges: [range], from, previous: request.prev_kv, history: noBytes };
     let watch: StreamSource;
     try {
