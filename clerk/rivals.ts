@@ -10,7 +10,7 @@ import { readMembers, type MemberList } from "./memberList.js";
 import type { ServerNode } from "./serverNode.js";
 
 /** How long the first call waits for addresses that don't respond. */
-const maxSurveyMs = 1_000;
+export const maxSurveyMs = 1_000;
 
 /**
  * Each configured address counts for the cluster that last responded there. The addresses that the first cluster lists
@@ -23,6 +23,8 @@ export class Rivals {
   readonly #environment: ClerkEnvironment;
   /** Cluster IDs by configured address. */
   readonly #clusterIds = new Map<string, string>();
+  /** The addresses that the survey has asked, and that have not responded yet. */
+  readonly #silent = new Set<string>();
   #survey: Promise<void> | undefined;
   #endSurvey: (() => void) | undefined;
 
@@ -49,13 +51,19 @@ export class Rivals {
       (id) => !haveSameLineage(id, clusterId) && this.#findAddresses(id).length >= own.length,
     );
     if (rival === undefined) return null;
-    const message = `the node belongs to cluster ${clusterId}, but the unrelated cluster ${rival} is at ${this.#findAddresses(rival).join(", ")}: remove the wrong addresses from the client's configuration, or set clusterId`;
+    const message = `the node belongs to cluster ${clusterId}, but the unrelated cluster ${rival} is at ${this.#findAddresses(rival).join(", ")}: remove the wrong addresses from the client's configuration, or set clusterId, and then restart the client. Until then it counts a node even if that has stopped`;
     return { reason: "wrongCluster", message };
   }
 
   /** Whether `check` is waiting for other addresses. */
   get isSurveying(): boolean {
     return this.#endSurvey !== undefined;
+  }
+
+  /** Says what calls are waiting for, if `check` is waiting for other addresses. */
+  describeWait(): string | undefined {
+    if (!this.isSurveying) return undefined;
+    return `no response from ${[...this.#silent].join(", ")}, for which a new client waits up to ${maxSurveyMs} ms before it chooses its cluster: remove stale addresses, or set clusterId`;
   }
 
   close(): void {
@@ -85,8 +93,10 @@ export class Rivals {
   }
 
   #ask(node: ServerNode): Promise<void> {
+    this.#silent.add(node.address);
     return new Promise((resolve) => {
       node.call!(ClusterMethods.ListMembers, {}, maxSurveyMs, (reply) => {
+        this.#silent.delete(node.address);
         const clusterId = reply === null ? undefined : readMembers(reply).clusterId;
         if (clusterId !== undefined) this.#clusterIds.set(node.address, clusterId);
         if (this.#hasMajority) this.#endSurvey?.();

@@ -4,7 +4,9 @@ import { once } from "node:events";
 import { createServer, type AddressInfo, type Socket } from "node:net";
 import { describe, expect, it } from "vitest";
 import { Clerk, type ClerkSettings } from "../../clerk/index.js";
+import { maxSurveyMs } from "../../clerk/rivals.js";
 import { createClusterId } from "../../lib/clusterId.js";
+import { realEnvironment } from "../../lib/environment.js";
 import { ClusterDescriptor } from "../../proto/index.js";
 import type { RpcService } from "../../rpc/service.js";
 import { eventually } from "../support/eventually.js";
@@ -79,7 +81,7 @@ describe.each<ClerkSettings>([{}, { login }])("a new Clerk with the settings %j"
     expect((await clerk.status()).map(({ status }) => status !== null)).toEqual([true, true]);
     const failure = await getFailure(clerk.put("x", "1"));
     expect(failure).toMatchObject({ code: "WRONG_CLUSTER", mayHaveHappened: false });
-    for (const part of [ours, other, toAddress(a), toAddress(b), "clusterId"])
+    for (const part of [ours, other, toAddress(a), toAddress(b), "clusterId", "restart the client"])
       expect(failure.message).toContain(part);
     await second.servers[0]!.close();
     expect(await getFailure(clerk.get("x"))).toMatchObject({ code: "WRONG_CLUSTER" });
@@ -129,6 +131,28 @@ describe.each<ClerkSettings>([{}, { login }])("a new Clerk with the settings %j"
     expect(main.methods).toContain("Write");
     await eventually("the end of the survey", async () => silent.sockets[0]!.closed);
   });
+
+  it.each(["get", "put"] as const)(
+    "blames only the silent address if a %s times out",
+    async (method) => {
+      const [a] = await fivePorts();
+      const [, silent] = await Promise.all([serve(ours, [a]), serveSilence()]);
+      // The survey never ends, so the call times out during it, however slow the machine is.
+      const setTimer: typeof realEnvironment.setTimer = (ms, callback) =>
+        realEnvironment.setTimer(ms === maxSurveyMs ? 1e6 : ms, callback);
+      const environment = { ...realEnvironment, setTimer };
+      const clerk = connect([a, silent.port], { environment, silenceMs: Infinity });
+      const call = (timeoutMs: number) =>
+        method === "get" ? clerk.get("x", { timeoutMs }) : clerk.put("x", "1", { timeoutMs });
+      const { message } = await eventually("a timeout during the survey", async () => {
+        const failure = await getFailure(call(100));
+        return silent.sockets.length > 0 && failure;
+      });
+      expect(message).toContain(toAddress(silent.port));
+      expect(message).toContain("clusterId");
+      expect(message).not.toContain(toAddress(a));
+    },
+  );
 
   it("reports the status of all members if it has to wait for a silent address", async () => {
     const [tunnel, , ...listed] = await fivePorts();
