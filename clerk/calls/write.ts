@@ -9,7 +9,10 @@ import type { AttemptOptions } from "./retry.js";
 import type { Session } from "./writeSessions.js";
 
 /** `key` defaults to the key that all steps share, if any. */
-export type WriteOptions = Pick<Request, "key"> & Pick<AttemptOptions, "onAttempt">;
+export interface WriteOptions extends Pick<Request, "key">, Pick<AttemptOptions, "onAttempt"> {
+  /** Whether the write has a `holding` condition. */
+  readonly needsLock?: boolean;
+}
 
 /** The request of one write call. */
 export class Write implements Request<KvReply> {
@@ -19,6 +22,7 @@ export class Write implements Request<KvReply> {
   /** Number of comparisons and operations. */
   readonly items: number;
   readonly isWrite = true;
+  readonly needsLock: boolean;
   readonly onAttempt: AttemptOptions["onAttempt"];
   /** Assigned for the first attempt. They change only if the session has expired without applying the write. */
   session: Session | undefined;
@@ -34,6 +38,7 @@ export class Write implements Request<KvReply> {
     this.items = all.length;
     for (const { txn } of operations)
       if (txn) this.items += (txn.compares?.length ?? 0) + (txn.operations?.length ?? 0);
+    this.needsLock = options?.needsLock ?? false;
     this.onAttempt = options?.onAttempt;
     this.#steps = steps;
   }

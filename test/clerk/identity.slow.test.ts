@@ -29,7 +29,7 @@ const restored = createClusterId(ours);
 const short = { timeoutMs: 500 };
 
 /** Starts a server that claims to be the leader, reports `list`, and records the methods that it receives. */
-async function serve(port: number, list: MemberList, certs?: string) {
+async function serve(port: number, list: MemberList, certs?: string, model = new StoreModel()) {
   const methods: string[] = [];
   const id = list.reported_by ?? 0;
   /** `leaderList` is the reply to the calls that a follower forwards. */
@@ -43,7 +43,7 @@ async function serve(port: number, list: MemberList, certs?: string) {
       done(name === "AddMember" ? { members: reply } : reply);
     },
   };
-  const { close } = await serveModel(new StoreModel(), {
+  const { close } = await serveModel(model, {
     id,
     port,
     leadership: { leader: id, hints: true },
@@ -176,6 +176,31 @@ describe("a Clerk that knows its cluster", () => {
     await clerk.put("x", "new");
     expect(next.methods).toContain("Write");
     expect([...old.getPrivateMethods(), ...earlier.getPrivateMethods()]).toEqual([]);
+  });
+
+  it("fails the pending writes of a lock holder when it detects a restore, and no others", async () => {
+    const [port] = (await freePorts(1)) as [number];
+    // The backup contains the lock, so the condition would hold.
+    const model = new StoreModel();
+    const old = await serve(port, { cluster_id: ours }, undefined, model);
+    const clerk = connect([port]);
+    const lock = await clerk.lock("import", { ttlMs: 600_000 });
+    await old.close();
+    await waitForFailure("UNREACHABLE", () => clerk.get("x", short));
+    const limits = { timeoutMs: Infinity };
+    const first = clerk.put("first", "1", limits);
+    const fenced = [
+      getFailure(clerk.transaction().holding(lock).put("cursor", "4").commit(limits)),
+      getFailure(clerk.transact((tx) => void tx.holding(lock).put("cursor", "5"), limits)),
+    ];
+    const last = clerk.put("last", "1", limits);
+    await serve(port, { cluster_id: restored, generation: 1 }, undefined, model);
+    for (const failure of await Promise.all(fenced)) {
+      expect(failure).toMatchObject({ code: "LEASE_EXPIRED", mayHaveHappened: false });
+      expect(failure.message).toContain("restored from a backup");
+    }
+    await Promise.all([first, last]);
+    expect(await clerk.getMany(["first", "cursor", "last"])).toEqual(["1", undefined, "1"]);
   });
 
   it("follows no restore if the config file pins the ID", async () => {

@@ -13,6 +13,14 @@ export const clerkMutants: readonly Mutant[] = [
     to: "if (true || ",
   },
   {
+    name: "a holder's pending write survives a restore",
+    breaks: "a holder continues on data that lacks its earlier writes",
+    layer,
+    file: "clerk/calls/writeQueue.ts",
+    from: 'this.#current?.wake?.("the connection was replaced after a restore");',
+    to: "",
+  },
+  {
     name: "session opened twice under one id",
     breaks: "a late OpenSession restores an expired session without its results",
     layer,
