@@ -16,7 +16,7 @@ export async function findLocalRoute(directory: string): Promise<LocalRoute> {
   const dataDir = resolveDataLinks(directory);
   if (await isRunning(dataDir)) return new LocalRoute(dataDir);
   throw new Error(
-    `no embedded node is running in ${dataDir}: check the path, or start the application`,
+    `no embedded node is running in ${dataDir}: check the path, or start the application. To change a restored copy before its application runs, see "npx mprpc-raft docs backup a-clone-for-staging"`,
   );
 }
 
