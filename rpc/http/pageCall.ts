@@ -6,6 +6,7 @@ import type { MprpcController } from "../mprpcController.js";
 import { registerMethod, type RegisteredMethod } from "../server/methodTable.js";
 import { isFault } from "../server/serverErrors.js";
 import type { Codec, MethodDescriptor, RpcService } from "../service.js";
+import { RpcError } from "../status.js";
 import { isAsyncIterable, toAsyncIterable } from "../streamSource.js";
 import { toPairs } from "./dialect.js";
 import type { AddCors } from "./dialectCall.js";
@@ -142,6 +143,7 @@ async function* renderParts(
   if (controller.isCanceled()) return;
   try {
     const result = await render();
+    if (result instanceof RpcError) throw result;
     if (result instanceof HttpBody) {
       checkHeader("content-type", result.contentType);
       yield result;

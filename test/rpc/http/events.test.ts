@@ -22,3 +22,9 @@ test("an RpcError among server-sent events counts as thrown", async () => {
   const { url } = await start({}, { pages: { "/events": () => events } });
   expect(await requestHttp(`${url}/events`)).toMatchObject({ status: 404, text: "no such feed\n" });
 });
+
+test("an RpcError that a page returns counts as thrown", async () => {
+  const page = () => new RpcError(RpcStatus.NOT_FOUND, "no such feed");
+  const { url } = await start({}, { pages: { "/feed": page } });
+  expect(await requestHttp(`${url}/feed`)).toMatchObject({ status: 404, text: "no such feed\n" });
+});
