@@ -4,7 +4,7 @@ import { expect, test } from "vitest";
 
 test.each([
   ["dependencies", "a caret range", /^\^\d+\.\d+\.\d+$/],
-  ["devDependencies", "an exact version", /^\d+\.\d+\.\d+$/],
+  ["devDependencies", "an exact version", /^(npm:[\w-]+@)?\d+\.\d+\.\d+$/],
 ])("each of the %s has %s", (kind, _, pattern) => {
   const manifest = JSON.parse(readFileSync("package.json", "utf8")) as Record<string, object>;
   const versions = Object.entries(manifest[kind]!);
