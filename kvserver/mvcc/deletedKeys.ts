@@ -1,4 +1,5 @@
 import { noBytes } from "../../lib/bytes.js";
+import { keysPerStep } from "../../lib/scheduler.js";
 import { left, noNode, right, type DeletionIndex } from "./deletionIndex.js";
 import type { History } from "./history.js";
 import { justAfter } from "./keyWalk.js";
@@ -14,8 +15,8 @@ export class DeletedKeys {
   readonly #reverse: boolean;
   /** The first event after the revision. */
   readonly #since: number;
-  /** `#node` is valid only while `DeletionIndex.addedCount` equals this value. */
-  #addedCount = -1;
+  /** `#node` is valid only while `DeletionIndex.insertedCount` equals this value. */
+  #insertedCount = -1;
   #node = noNode;
   #from: Uint8Array = noBytes;
   #end: Uint8Array | null = null;
@@ -27,14 +28,19 @@ export class DeletedKeys {
     this.#since = history.after(revision);
   }
 
-  /** True if keys were deleted, in which case `restart` must be called before `peek`. */
+  /** Indexes one step's worth of the deletions after the revision. The iterator is usable once this returns true. */
+  catchUp(): boolean {
+    return this.#index.catchUp(this.#since, keysPerStep);
+  }
+
+  /** True if deletions were indexed, in which case `restart` must be called before `peek`. */
   get isStale(): boolean {
-    return this.#addedCount !== this.#index.addedCount;
+    return this.#insertedCount !== this.#index.insertedCount;
   }
 
   /** Repositions the iterator on the range [`from`, `end`). */
   restart(from: Uint8Array, end: Uint8Array | null): void {
-    this.#addedCount = this.#index.addedCount;
+    this.#insertedCount = this.#index.insertedCount;
     this.#from = from;
     this.#end = end;
     if (this.#reverse) this.#moveBackTo(this.#index.seek(end, left, this.#since));

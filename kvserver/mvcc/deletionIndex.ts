@@ -1,5 +1,6 @@
 import { randomInt } from "node:crypto";
 import { findFirst } from "../../lib/binarySearch.js";
+import { bytesPerKey } from "../../lib/scheduler.js";
 import { allocatePages } from "../../lib/systemMemory.js";
 import { toEventId, type EventRing } from "./eventRing.js";
 import type { Versions } from "./versions.js";
@@ -18,6 +19,10 @@ const latestField = 5;
 /** The deleted version. The event has it too, but reading it there would cost a search one more cache miss per level. */
 const blockField = 6;
 const intsPerNode = 7;
+/** The parent of a node that is in the backlog. Its `left` is the node below it there. */
+const inBacklog = -2;
+/** Inserting a node into the tree takes about as long as visiting this many keys. */
+const workPerInsertion = 2;
 
 const pageShift = 12;
 const nodesPerPage = 1 << pageShift;
@@ -33,6 +38,10 @@ const firstNode = nodeMask + 1 - nodesPerPage;
  * It is a treap (Seidel and Aragon, 1996): a search tree that is also a heap of random priorities, which keeps it
  * balanced. Each node knows the latest event in its subtree, so a search for the deletions from event `since` on skips
  * subtrees of older ones. Nodes are added and removed in event order, so they are stored in a queue of pages.
+ *
+ * An insertion costs more than the deletion itself, and most deletions are never looked up. A new node therefore waits
+ * in the backlog, a stack with the latest on top, until a reader calls `catchUp`. Nodes never return to the backlog, so
+ * each is inserted at most once, and no reader undoes the work of another.
  */
 export class DeletionIndex {
   readonly #events: EventRing;
@@ -44,18 +53,22 @@ export class DeletionIndex {
   #begin = firstNode;
   #end = firstNode;
   #root = noNode;
+  #lastInserted = noNode;
+  /** The link below the oldest node of the backlog dangles, so only `#backlogSize` tells where the stack ends. */
+  #backlogTop = noNode;
+  #backlogSize = 0;
   /** The state of a xorshift generator. Its seed is secret, so that clients can't unbalance the tree. */
   #random = randomInt(1, 2 ** 31);
-  #addedCount = 0;
+  #insertedCount = 0;
 
   constructor(events: EventRing, versions: Versions) {
     this.#events = events;
     this.#versions = versions;
   }
 
-  /** The number of deletions that were ever added. */
-  get addedCount(): number {
-    return this.#addedCount;
+  /** The number of deletions that were ever inserted into the tree. */
+  get insertedCount(): number {
+    return this.#insertedCount;
   }
 
   get memoryBytes(): number {
@@ -72,22 +85,40 @@ export class DeletionIndex {
     return this.#versions.compareKey(this.block(node), key, 0);
   }
 
-  /** Adds a deletion, which must be the latest event. */
+  /** Adds a deletion, which must be the latest event, to the tree. */
   add(event: number): void {
-    const block = this.#events.before(event);
-    const key = this.#versions.key(block);
-    const id = toEventId(event);
-    const node = this.#allocate(id, block);
-    if (!this.#attachAfterPrevious(node, key)) this.#attach(node, key);
-    for (let above = node; above !== noNode; above = this.#get(above, parentField))
-      this.#set(above, latestField, id);
-    while (node !== this.#root && this.#outranks(node, this.#get(node, parentField)))
-      this.#rotateUp(node);
-    this.#addedCount++;
+    this.#insert(this.#allocate(event));
+  }
+
+  /** Adds a deletion, which must be the latest event, to the backlog. */
+  addLazily(event: number): void {
+    const node = this.#allocate(event);
+    this.#set(node, parentField, inBacklog);
+    this.#set(node, left, this.#backlogTop);
+    this.#backlogTop = node;
+    this.#backlogSize++;
+  }
+
+  /**
+   * Moves the deletions from event `since` on into the tree, as `seek` and `step` require. Returns false if some remain
+   * after `maxWork`, in keys.
+   */
+  catchUp(since: number, maxWork: number): boolean {
+    for (let work = 0; this.#backlogSize > 0 && this.#isSince(this.#backlogTop, since);) {
+      if (work >= maxWork) return false;
+      const node = this.#backlogTop;
+      this.#backlogTop = this.#get(node, left);
+      this.#backlogSize--;
+      this.#insert(node);
+      work += workPerInsertion * (1 + this.#versions.keyLength(this.block(node)) / bytesPerKey);
+    }
+    return true;
   }
 
   /** Called when the arena relocates the version that `event` deleted. */
   moved(event: number, block: number): void {
+    // The backlog needs no update, because a node gets its block when it is inserted.
+    if (this.#root === noNode) return;
     const toNode = (position: number): number => (this.#begin + position) & nodeMask;
     const count = (this.#end - this.#begin) & nodeMask;
     const position = findFirst(0, count, (at) => this.#isSince(toNode(at), event));
@@ -97,15 +128,8 @@ export class DeletionIndex {
   /** Removes the oldest deletion, whose event must still be in the ring. */
   shift(): void {
     const node = this.#begin;
-    for (;;) {
-      const low = this.#get(node, left);
-      const high = this.#get(node, right);
-      if (low === noNode || high === noNode) {
-        this.#replace(node, low === noNode ? high : low);
-        break;
-      }
-      this.#rotateUp(this.#outranks(low, high) ? low : high);
-    }
+    if (this.#get(node, parentField) === inBacklog) this.#backlogSize--;
+    else this.#remove(node);
     this.#begin = (node + 1) & nodeMask;
     if ((this.#begin & pageMask) !== 0) return;
     this.#pages.shift();
@@ -162,41 +186,80 @@ export class DeletionIndex {
 
   // --- changing the tree
 
-  #allocate(eventId: number, block: number): number {
+  #allocate(event: number): number {
     const node = this.#end;
     if ((node & pageMask) === 0) this.#pages.push(newPage());
     this.#end = (node + 1) & nodeMask;
-    this.#random ^= this.#random << 13;
-    this.#random ^= this.#random >>> 17;
-    this.#random ^= this.#random << 5;
-    this.#set(node, left, noNode);
-    this.#set(node, right, noNode);
-    this.#set(node, priorityField, this.#random);
-    this.#set(node, eventField, eventId);
-    this.#set(node, blockField, block);
+    this.#set(node, eventField, toEventId(event));
     return node;
   }
 
-  /** Spares a range delete the search for each key. Returns false unless the node directly follows the previous one. */
-  #attachAfterPrevious(node: number, key: Uint8Array): boolean {
-    const previous = (node - 1) & nodeMask;
-    if (this.#root === noNode || this.compareKey(previous, key) > 0) return false;
-    const next = this.step(previous, right, 0);
-    if (next !== noNode && this.compareKey(next, key) <= 0) return false;
-    if (this.#get(previous, right) === noNode) this.#link(previous, right, node);
-    else this.#link(next, left, node);
+  #insert(node: number): void {
+    const event = this.#getEvent(node, eventField);
+    const block = this.#events.before(event);
+    const key = this.#versions.key(block);
+    this.#set(node, left, noNode);
+    this.#set(node, right, noNode);
+    this.#set(node, priorityField, this.#nextPriority());
+    this.#set(node, latestField, toEventId(event));
+    this.#set(node, blockField, block);
+    if (!this.#attachBesideLast(node, key, event)) this.#attach(node, key, event);
+    let above = this.#get(node, parentField);
+    for (; above !== noNode && !this.#hasAny(above, event); above = this.#get(above, parentField))
+      this.#set(above, latestField, toEventId(event));
+    while (node !== this.#root && this.#outranks(node, this.#get(node, parentField)))
+      this.#rotateUp(node);
+    this.#lastInserted = node;
+    this.#insertedCount++;
+  }
+
+  /** The node must be the oldest, so that no other node's `latestField` refers to it. */
+  #remove(node: number): void {
+    if (node === this.#lastInserted) this.#lastInserted = noNode;
+    for (;;) {
+      const low = this.#get(node, left);
+      const high = this.#get(node, right);
+      if (low === noNode || high === noNode)
+        return this.#replace(node, low === noNode ? high : low);
+      this.#rotateUp(this.#outranks(low, high) ? low : high);
+    }
+  }
+
+  #nextPriority(): number {
+    this.#random ^= this.#random << 13;
+    this.#random ^= this.#random >>> 17;
+    this.#random ^= this.#random << 5;
+    return this.#random;
+  }
+
+  /** Spares a range delete the search for each key. Returns false unless the node belongs next to the last one inserted. */
+  #attachBesideLast(node: number, key: Uint8Array, event: number): boolean {
+    const last = this.#lastInserted;
+    if (last === noNode) return false;
+    const side = this.#findSide(last, key, event);
+    const next = this.step(last, side, 0);
+    if (next !== noNode && this.#findSide(next, key, event) === side) return false;
+    if (this.#get(last, side) === noNode) this.#link(last, side, node);
+    else this.#link(next, opposite(side), node);
     return true;
   }
 
-  /** Makes the node a leaf, after all earlier deletions of its key. */
-  #attach(node: number, key: Uint8Array): void {
+  /** Makes the node a leaf. */
+  #attach(node: number, key: Uint8Array, event: number): void {
     let parent = noNode;
     let side: Side = left;
     for (let child = this.#root; child !== noNode; child = this.#get(parent, side)) {
       parent = child;
-      side = this.compareKey(parent, key) <= 0 ? right : left;
+      side = this.#findSide(parent, key, event);
     }
     this.#link(parent, side, node);
+  }
+
+  /** Returns the side of `node` on which the deletion of `key` by `event` belongs. */
+  #findSide(node: number, key: Uint8Array, event: number): Side {
+    const order = this.compareKey(node, key);
+    if (order !== 0) return order < 0 ? right : left;
+    return this.#isSince(node, event) ? left : right;
   }
 
   #outranks(node: number, other: number): boolean {

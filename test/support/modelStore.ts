@@ -4,6 +4,7 @@ import {
   type Cursor,
   type LeaseListener,
   type Version,
+  type VersionCursor,
   type VersionedStore,
 } from "../../kvserver/mvcc/versionedStore.js";
 import { noBytes } from "../../lib/bytes.js";
@@ -41,6 +42,10 @@ export class ModelStore implements VersionedStore {
     this.#maxHistoryBytes = maxHistoryBytes;
   }
 
+  get hasUncommitted(): boolean {
+    return this.#isChanged && this.#counts;
+  }
+
   get floor(): number {
     return Math.max(1, this.compactedRevision);
   }
@@ -76,17 +81,17 @@ export class ModelStore implements VersionedStore {
     return this.#stateAt(revision).get(toMapKey(key));
   }
 
-  range(range: Range, revision: number, reverse = false): Cursor<Version> {
+  range(range: Range, revision: number, reverse = false): VersionCursor {
     const names = [...this.#stateAt(revision).entries()].filter(([, { key }]) =>
       isInRange(key, range),
     );
     names.sort(([a], [b]) => (a < b ? -1 : 1));
     if (reverse) names.reverse();
-    return toCursor(names.map(([, version]) => version));
+    return { ...toCursor(names.map(([, version]) => version)), isIndexing: false };
   }
 
   countNow(range: Range, maxKeys: number): number | null {
-    if (this.#isChanged && this.#counts) return null;
+    if (this.hasUncommitted) return null;
     const count = [...this.#keys.values()].filter(({ key }) => isInRange(key, range)).length;
     return count > maxKeys ? null : count;
   }

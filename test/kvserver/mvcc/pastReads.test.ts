@@ -88,6 +88,54 @@ test("past revisions match copies of a map, across deletes, compactions and rest
   fc.assert(property, { numRuns: getSampleSize(12) });
 });
 
+test("readers of different revisions match copies of a map while they index deletions in turns", () => {
+  const property = fc.property(fc.nat(), fc.constantFrom(40, 600), (seed, keyCount) => {
+    const random = new Prng(seed);
+    const pick = (count: number): number => random.word() % count;
+    const list = new SkipList();
+    list.enableRevisions();
+    const model = new Map<string, string>();
+    const copies = new Map<number, string[]>([[1, []]]);
+    const write = (): void => {
+      for (let i = pick(400); i >= 0; i--) {
+        const [key, value] = [String(pick(keyCount)).padStart(3, "0"), String(pick(1e6))];
+        list.put(bytes(key), bytes(value.padEnd(300)));
+        model.set(key, value);
+        if (pick(2) === 0 && model.delete(key)) list.delete(bytes(key));
+      }
+    };
+    let indexingSteps = 0;
+    /** Returns a function that advances a new reader, and returns true once that has finished. */
+    const openReader = (): (() => boolean) => {
+      const revision = list.floor + pick(list.revision - list.floor + 1);
+      const reverse = pick(2) === 0;
+      const unpin = list.pin(revision, pick(8) === 0);
+      const cursor = list.range({ key: noBytes, end: endOfKeys }, revision, reverse);
+      const actual: string[] = [];
+      return () => {
+        const next = cursor.next();
+        if (cursor.isIndexing) indexingSteps++;
+        if (next) actual.push(toPair(next).trim());
+        if (next !== null) return false;
+        unpin();
+        expect(reverse ? actual.toReversed() : actual).toEqual(copies.get(revision));
+        return true;
+      };
+    };
+    let readers: (() => boolean)[] = [];
+    for (let round = 0; round < 150 || readers.length > 0; round++) {
+      write();
+      if (round < 150 && pick(12) === 0) readers.push(openReader(), openReader());
+      for (let turns = pick(2) === 0 ? 1 : pick(keyCount); turns > 0; turns--)
+        readers = readers.filter((advance) => !advance());
+      copies.set(list.commit(), Array.from(model, (pair) => pair.join("=")).toSorted());
+      if (pick(10) === 0) list.compact(list.revision - pick(20));
+    }
+    expect(indexingSteps).toBeGreaterThan(0);
+  });
+  fc.assert(property, { numRuns: getSampleSize(4) });
+});
+
 test("a read of a past revision does not search the deletions of other keys", () => {
   const state = machineOfVersion2();
   const { data } = state;
@@ -98,6 +146,8 @@ test("a read of a past revision does not search the deletions of other keys", ()
   data.delete(bytes("m/deleted"));
   churn(data, 2_000, () => "m/lock");
   churn(data, 4_000, (n) => `${n % 2 === 0 ? "a" : "z"}/${String(n).padStart(4, "0")}`);
+  // The first read indexes the deletions.
+  expect(data.at(bytes("m/missing"), revision)).toBeUndefined();
   const compares = countCompares();
   const read = (key: string, end = "", reverse = false): string[] => {
     const before = compares();
@@ -145,7 +195,10 @@ test("deleted versions stay readable while freeing older ones relocates them", (
   for (const key of keys)
     for (let i = 0; i < 8; i++) list.put(bytes(key), bytes(String(i).padEnd(1_000)));
   const revision = list.commit();
-  for (const key of keys) list.delete(bytes(key));
+  for (const key of keys.slice(0, 500)) list.delete(bytes(key));
+  // Index half of the deletions before their versions move.
+  expect(list.at(noBytes, revision)).toBeUndefined();
+  for (const key of keys.slice(500)) list.delete(bytes(key));
   list.compact(list.commit());
   while (list.freeCompacted(1_000));
   for (let i = 0; i < 4_000; i++) list.put(bytes("other"), new Uint8Array(1_000));
