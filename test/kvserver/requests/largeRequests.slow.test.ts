@@ -117,6 +117,19 @@ describe("a write that takes several steps", () => {
     close();
   });
 
+  test("lets a get find a key that it has deleted, also in steps", async () => {
+    await start();
+    const paused = pauseJob("apply", () => getData().size < keyCount / 2);
+    const write = removeAll();
+    await paused;
+    const readPaused = pauseJob("read", (steps) => steps === 2);
+    const reading = connect().get("k0", { stale: true });
+    expect(await Promise.race([readPaused.then(() => "paused"), reading])).toBe("paused");
+    resume();
+    expect(await reading).toBe("");
+    await write;
+  });
+
   test("is not seen by a backup that was opened before it", async () => {
     await start();
     const options = { allowStale: false, shouldContinue: () => true };
@@ -172,6 +185,26 @@ describe("a write that takes several steps", () => {
 });
 
 const removeAll = () => client.txn({ operations: [{ kind: remove, ...all }] });
+
+test.each([true, false])(
+  "a deletion is indexed at once only during a read: %s",
+  async (isReading) => {
+    await start();
+    const paused = pauseJob("read", (steps) => steps === 2);
+    const reading = connect().range(all);
+    await paused;
+    if (!isReading) {
+      resume();
+      await reading;
+    }
+    await removeAll();
+    const cursor = getData().range(all, created);
+    cursor.next();
+    expect(cursor.isIndexing).toBe(!isReading);
+    resume();
+    await reading;
+  },
+);
 
 describe("history is pinned", () => {
   test("while a read is in progress", async () => {
