@@ -20,32 +20,40 @@ export function getUnknownKey(fullName: string, fields: readonly FieldInfo[]): s
   return keys.get(declaration)!;
 }
 
-interface Collected {
-  readonly key: symbol;
-  readonly parts: Uint8Array[];
-  /** The latest run of adjacent unknown fields in the input, which is not in `parts` yet. */
-  start: number;
-  end: number;
-}
+/** Up to this size a loop is faster than `set`, which needs a view of the input. */
+const maxLoopCopyBytes = 64;
+
+/** The latest run of adjacent unknown fields in the input, which its message does not have yet. */
+const run = { message: null as object | null, key: Symbol(), start: 0, end: 0 };
 
 /**
- * By message, for the current decoding. The parts are joined only at its end: a nested message may occur any number of
- * times, and joining them after each would take quadratic time.
+ * The messages of the current decoding whose unknown fields are not adjacent. Their parts are joined only at its end: a
+ * nested message may occur any number of times, and joining them after each would take quadratic time.
  */
-const collected = new Map<object, Collected>();
+const scattered = new Map<object, { readonly key: symbol; readonly parts: Uint8Array[] }>();
 
-function collect(message: object, type: MessageClass): Collected {
-  let fields = collected.get(message);
-  if (fields === undefined) {
-    fields = { key: type.$unknown, parts: [], start: 0, end: 0 };
-    collected.set(message, fields);
-  }
-  return fields;
+function addPart(message: object, key: symbol, part: Uint8Array): void {
+  const holder = message as Record<symbol, Uint8Array | undefined>;
+  const first = holder[key];
+  if (first === undefined) holder[key] = part;
+  else if (scattered.has(message)) scattered.get(message)!.parts.push(part);
+  else scattered.set(message, { key, parts: [first, part] });
 }
 
-function endRun(reader: MessageReader, fields: Collected): void {
-  if (fields.end > fields.start) fields.parts.push(reader.raw(fields.start, fields.end));
-  fields.start = fields.end;
+/** The fields are copied, because the input may be a receive buffer. */
+function copyRun(reader: MessageReader): Uint8Array {
+  const { start, end } = run;
+  const input = reader.buf;
+  const copy = Buffer.allocUnsafe(end - start);
+  if (end - start > maxLoopCopyBytes) copy.set(reader.raw(start, end));
+  else for (let at = start; at < end; at++) copy[at - start] = input[at]!;
+  return copy;
+}
+
+function endRun(reader: MessageReader): void {
+  if (run.message === null) return;
+  addPart(run.message, run.key, copyRun(reader));
+  run.message = null;
 }
 
 /** Keeps the field from `start` to the reader's position. @internal */
@@ -55,12 +63,13 @@ export function keepUnknown(
   type: MessageClass,
   start: number,
 ): void {
-  const fields = collect(message, type);
-  if (start !== fields.end) {
-    endRun(reader, fields);
-    fields.start = start;
+  if (message !== run.message || start !== run.end) {
+    endRun(reader);
+    run.message = message;
+    run.key = type.$unknown;
+    run.start = start;
   }
-  fields.end = reader.pos;
+  run.end = reader.pos;
 }
 
 /** Keeps the elements of a packed field that its closed enum does not declare, as unpacked fields. @internal */
@@ -74,22 +83,21 @@ export function keepUndeclared(
   if (values.length === 0) return;
   const writer = new ByteWriter(values.length * 2 * maxVarintBytes);
   for (const value of values) writer.uint32(tag).int32(value);
-  const fields = collect(message, type);
-  endRun(reader, fields);
-  fields.parts.push(writer.finish());
+  endRun(reader);
+  addPart(message, type.$unknown, writer.finish());
 }
 
-/** Gives each decoded message its unknown fields. They are copied, because the input may be a receive buffer. */
+/** Completes the unknown fields of the decoded messages. */
 export function attachUnknown(reader: MessageReader): void {
-  if (collected.size === 0) return;
-  for (const [message, fields] of collected) {
-    endRun(reader, fields);
-    (message as Record<symbol, Uint8Array>)[fields.key] = Buffer.concat(fields.parts);
-  }
+  endRun(reader);
+  if (scattered.size === 0) return;
+  for (const [message, { key, parts }] of scattered)
+    (message as Record<symbol, Uint8Array>)[key] = Buffer.concat(parts);
 }
 
 /** Must follow every decoding, whether or not it has succeeded. */
 export function releaseUnknown(): void {
+  run.message = null;
   // Clearing a Map allocates, even if it is empty.
-  if (collected.size > 0) collected.clear();
+  if (scattered.size > 0) scattered.clear();
 }

@@ -28,8 +28,8 @@ export const codecMutants: readonly Mutant[] = [
     breaks: "a retained message sends whatever its receive buffer holds later",
     layer: "codecs",
     file: unknownFields,
-    from: "Buffer.concat(fields.parts)",
-    to: "fields.parts.length === 1 ? fields.parts[0]! : Buffer.concat(fields.parts)",
+    from: "run.key, copyRun(reader)",
+    to: "run.key, reader.raw(run.start, run.end)",
   },
   {
     name: "unknown fields cross types",

@@ -141,6 +141,13 @@ test("a message that occurs many times has its unknown fields in one buffer, in 
   expect(buffers).toEqual([zips.finish().toString("hex")]);
 });
 
+test("each list item and its parent keep their own unknown fields, of any size", () => {
+  const visits = Array.from({ length: 200 }, (_, i) => ({ city: `${i}`, zip: "z".repeat(i) }));
+  // The score directly follows the last item's unknown field.
+  const user = { visits, score: 0.5 };
+  expect(receive(old.User, decodeOld(user))).toMatchObject(user);
+});
+
 test("later decodings leave a message's unknown fields alone", () => {
   const user = decodeOld(ada);
   const expected = encode(old.User, user);
