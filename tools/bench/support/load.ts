@@ -73,13 +73,17 @@ async function runClosedLoop(
   };
 }
 
-/** Calls `call(0)` to `call(total - 1)`, 16 at a time. */
-export async function runAll(total: number, call: (n: number) => Promise<unknown>): Promise<void> {
+/** Calls `call(0)` to `call(total - 1)`, `inFlight` at a time. */
+export async function runAll(
+  total: number,
+  call: (n: number) => Promise<unknown>,
+  inFlight = 16,
+): Promise<void> {
   let next = 0;
   const runLane = async (): Promise<void> => {
     while (next < total) await call(next++);
   };
-  await Promise.all(Array.from({ length: 16 }, runLane));
+  await Promise.all(Array.from({ length: inFlight }, runLane));
 }
 
 /** Precomputed, because the client shares the CPU with the nodes. The prime stride keeps consecutive keys apart. */

@@ -2,7 +2,7 @@
 
 import { spawn, type ChildProcess } from "node:child_process";
 import { once } from "node:events";
-import { readFileSync } from "node:fs";
+import { readdirSync, readFileSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
 
 /** The unit of CPU times in /proc (USER_HZ). */
@@ -11,6 +11,14 @@ const tickMs = 10;
 /** Returns the total user and system time of the processes. */
 export function readCpuMs(pids: readonly number[]): number {
   return pids.reduce((sum, pid) => sum + readTimesMs(pid, 11), 0);
+}
+
+/** Like `readCpuMs`, but precise enough for short work. It omits the threads that have exited. */
+export function readThreadsCpuMs(pids: readonly number[]): number {
+  const files = pids.flatMap((pid) =>
+    readdirSync(`/proc/${pid}/task`).map((thread) => `/proc/${pid}/task/${thread}/schedstat`),
+  );
+  return files.reduce((sum, file) => sum + parseInt(readFileSync(file, "latin1"), 10) / 1e6, 0);
 }
 
 /** Returns the total user and system time of this process's children that have exited. */
