@@ -1,6 +1,6 @@
 /** `mprpc-raft history`: shows or changes the history's retention policy. */
 
-import type { Clerk } from "../clerk/clerk.js";
+import type { Clerk, Retention } from "../clerk/clerk.js";
 import { formatBytes, KiB, MiB } from "../lib/bytes.js";
 import { formatDuration } from "../lib/duration.js";
 import { exitCodes, UsageError, type Command } from "./commandLine.js";
@@ -11,14 +11,17 @@ reads of past revisions need the history. A revision is compacted once it
 exceeds either limit. "npx mprpc-raft status" shows how far back the history
 reaches.
 
-While the age is unlimited and --max-bytes has never been set, revisions older
-than five minutes are kept only up to 64MiB, or the data's size if that is more.`;
+Until either limit is set, the history reaches back up to one hour, but revisions
+older than five minutes are kept only up to 64MiB, or the data's size if that is
+more. The same size applies while the age is unlimited and --max-bytes has never
+been set. Setting only --max-bytes lowers the initial hour to five minutes, so
+set both limits to keep more.`;
 
 const notes = `Requires administrator permissions.`;
 
 const flags = {
-  "--max-age <time>": `how long a revision stays readable after it was replaced, in ms, s, m, h or d,
-    such as 15m, or "unlimited" (initially 5m, or unlimited with etcdPort)`,
+  "--max-age <time>": `age at which a replaced revision is compacted, in ms, s, m, h or d,
+    such as 15m, or "unlimited" (initially 1h, or unlimited with etcdPort)`,
   "--max-bytes <size>": `size of the history, in bytes, KiB, MiB or GiB, such as 4GiB (initially 1GiB,
     or 8MiB to 32MiB on embedded nodes). It gets less if the data leaves less of the storage quota`,
   ...clusterFlags,
@@ -41,24 +44,32 @@ export const command: Command<typeof flags> = {
       maxBytes: parseQuantity("--max-bytes", values.maxBytes, sizeUnits, "4GiB"),
     };
     return withClerk(values, terminal, {}, async (clerk) => {
-      const { maxAgeMs, maxBytes } = await clerk.setRetention(change);
-      const age = maxAgeMs === Infinity ? "indefinitely" : `for ${formatDuration(maxAgeMs)}`;
-      const oldLimit = maxAgeMs === Infinity ? await describeOldLimit(clerk) : "";
-      await terminal.writeOut(
-        `The history is retained ${age}, up to ${formatBytes(maxBytes)}.\n${oldLimit}`,
-      );
+      const policy = await clerk.setRetention(change);
+      await terminal.writeOut(describePolicy(policy, await getMaxOldBytes(clerk)));
       return exitCodes.done;
     });
   },
 };
 
-/** Returns a line about the size limit for old revisions, or "" if there is none. */
-async function describeOldLimit(clerk: Clerk): Promise<string> {
+/** Returns the size limit for old revisions, or 0 if there is none. */
+async function getMaxOldBytes(clerk: Clerk): Promise<number> {
   const statuses = (await clerk.status()).flatMap(({ status }) => status ?? []);
   const status = statuses.find(({ role }) => role === "leader") ?? statuses[0];
-  if (!status?.maxOldHistoryBytes) return "";
-  const size = formatBytes(status.maxOldHistoryBytes);
-  return `Revisions older than five minutes are retained only up to ${size}, until --max-bytes is set.\n`;
+  return status?.maxOldHistoryBytes ?? 0;
+}
+
+function describePolicy({ maxAgeMs, maxBytes }: Retention, maxOldBytes: number): string {
+  const isUnlimited = maxAgeMs === Infinity;
+  const isInitial = !isUnlimited && maxOldBytes > 0;
+  const age = isUnlimited
+    ? "indefinitely"
+    : `for ${isInitial ? "up to " : ""}${formatDuration(maxAgeMs)}`;
+  let text = `The history is retained ${age}, up to ${formatBytes(maxBytes)}.\n`;
+  if (maxOldBytes > 0 && maxOldBytes < maxBytes)
+    text += `Revisions older than five minutes are retained only up to ${formatBytes(maxOldBytes)}, until ${isInitial ? "a limit" : "--max-bytes"} is set.\n`;
+  if (isInitial)
+    text += "To keep more, set both limits: --max-bytes alone lowers the age to five minutes.\n";
+  return text;
 }
 
 function parseQuantity(

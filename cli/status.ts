@@ -145,12 +145,13 @@ export function formatIdentity(clusterId: string, nodes: readonly NodeStatus[]):
 function formatHistory(nodes: readonly NodeStatus[]): string {
   const leader = nodes.find(({ status }) => status?.role === "leader")?.status;
   if (!leader?.maxHistoryBytes) return "";
-  const maxAge = leader.maxHistoryMs > 0 ? ` of ${formatDuration(leader.maxHistoryMs)}` : "";
+  const { maxHistoryMs, maxHistoryBytes, maxOldHistoryBytes } = leader;
+  const of = maxOldHistoryBytes > 0 ? "of up to" : "of";
+  const maxAge = maxHistoryMs > 0 ? ` ${of} ${formatDuration(maxHistoryMs)}` : "";
   const age = `${formatDuration(leader.historyMs)}${maxAge}`;
   const size = `${formatBytes(leader.historyBytes)} of ${formatBytes(leader.historyLimitBytes)}`;
-  const { maxOldHistoryBytes } = leader;
-  const oldSize =
-    maxOldHistoryBytes > 0 ? ` (${formatBytes(maxOldHistoryBytes)} beyond 5 min)` : "";
+  const hasOldLimit = maxOldHistoryBytes > 0 && maxOldHistoryBytes < maxHistoryBytes;
+  const oldSize = hasOldLimit ? ` (${formatBytes(maxOldHistoryBytes)} beyond 5 min)` : "";
   return `History: ${age}, ${size}${oldSize}, from revision ${leader.historyFloor}\n`;
 }
 

@@ -49,6 +49,8 @@ export const kvTable = {
   /** The history's retention until an administrator sets one: five minutes of small writes at 2 MB/s. */
   defaultHistoryMs,
   defaultHistoryBytes: replicated.initialHistoryBytes,
+  /** Until an administrator sets either limit, a limited amount of older history is kept up to this age: see `Compactor`. */
+  extendedHistoryMs: 3_600_000,
   maxKeysPerRequest: integer(
     10_000_000,
     1,

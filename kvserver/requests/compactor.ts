@@ -37,9 +37,14 @@ const freedPerTick = 4 * keysPerStep;
  * Every node notes when it reached which revision. It counts the revisions in a snapshot as written when the snapshot
  * was taken, so a restart can delay their expiry, but never advance it.
  *
+ * Until an administrator chooses either limit, the age limit is extended, which leaves time to undo a mistake. The
+ * extension is never logged, so it can't be mistaken for a choice, and a leader of an older release ignores it.
+ *
  * A node that serves etcd clients has no default age limit. Unless an administrator has chosen a limit, the leader logs
- * that as the policy, so it also holds while that node is down. Without an age limit, a few writes per second would
- * fill the default size limit, so `maxOldBytes` applies until an administrator chooses a size.
+ * that as the policy, so it also holds while that node is down.
+ *
+ * With an extended or no age limit, a modest write rate would fill the default size limit, so `maxOldBytes` applies
+ * until an administrator chooses a size.
  */
 export class Compactor {
   readonly #config: CompactorConfig;
@@ -58,19 +63,20 @@ export class Compactor {
   get policy(): RetentionPolicy {
     const { state, options } = this.#config;
     const { maxAgeMs, maxBytes } = state.machine.retention;
+    const extendedMs = this.#isExtended ? options.extendedHistoryMs : 0;
     return {
-      maxAgeMs: maxAgeMs || this.#defaultMaxAgeMs,
+      maxAgeMs: maxAgeMs || Math.max(this.#defaultMaxAgeMs, extendedMs),
       maxBytes: maxBytes || options.defaultHistoryBytes,
     };
   }
 
-  /** The size limit for the revisions that are older than `defaultHistoryMs`, or null if they have none of their own. */
+  /** The size limit for the revisions that are older than `defaultHistoryMs`, or null if the age limit is fixed or a size is set. */
   get maxOldBytes(): number | null {
     const { retention, dataBytes } = this.#config.state.machine;
     const { maxAgeMs, maxBytes } = this.policy;
-    if (maxAgeMs !== unlimitedHistoryMs || retention.maxBytes > 0) return null;
-    const maxOldBytes = Math.max(minOldHistoryBytes, dataBytes);
-    return maxOldBytes < maxBytes ? maxOldBytes : null;
+    const isOpenEnded = this.#isExtended || maxAgeMs === unlimitedHistoryMs;
+    if (!isOpenEnded || retention.maxBytes > 0) return null;
+    return Math.min(Math.max(minOldHistoryBytes, dataBytes), maxBytes);
   }
 
   /** A lower bound on how far back the history reaches, in log time. */
@@ -137,6 +143,12 @@ export class Compactor {
   get #nowMs(): number {
     const { clock, state } = this.#config;
     return Math.max(clock.estimateMs, state.machine.logTimeMs);
+  }
+
+  /** The extension yields once the store's address space is nearly full, where history would keep writes rejected. */
+  get #isExtended(): boolean {
+    const { retention, data } = this.#config.state.machine;
+    return retention.maxAgeMs === 0 && retention.maxBytes === 0 && !data.isNearlyFull;
   }
 
   get #mustLiftAgeLimit(): boolean {

@@ -126,6 +126,22 @@ export const dataMutants: readonly Mutant[] = [
     to: "this.#nowMs;",
   },
   {
+    name: "history extended despite a chosen size",
+    breaks: "deleted values stay readable for an hour although an administrator has set a limit",
+    layer,
+    file: "kvserver/requests/compactor.ts",
+    from: " && retention.maxBytes === 0 && ",
+    to: " && ",
+  },
+  {
+    name: "extended history unbounded",
+    breaks: "by default, revisions older than five minutes fill the whole size limit",
+    layer,
+    file: "kvserver/requests/compactor.ts",
+    from: "isOpenEnded = this.#isExtended || ",
+    to: "isOpenEnded = ",
+  },
+  {
     name: "chosen history size ignored",
     breaks: "old revisions are compacted below the size limit that an administrator has set",
     layer,

@@ -8,12 +8,14 @@ import { KvMaintenanceMethods } from "../../../proto/index.js";
 import { OperationKind } from "../../../proto/keyValue.js";
 import { RpcStatus } from "../../../rpc/status.js";
 import { callUnary } from "../../../rpc/stub.js";
+import { start } from "../../embed/instances.js";
 import { addUser, startSecured } from "../../support/access.js";
 import { bytes } from "../../support/bytes.js";
 import { eventually } from "../../support/eventually.js";
 import { closeAfterTest, startNodes } from "../../support/fixtures.js";
 import { freePorts } from "../../support/freePorts.js";
 import { InProcessCluster, steadyLeader } from "../../support/inProcessCluster.js";
+import { tempDir } from "../../support/tempDir.js";
 import { outputOf, runInTerminal } from "../../support/terminal.js";
 
 afterEach(() => void vi.restoreAllMocks());
@@ -40,6 +42,49 @@ test("the retention policy takes effect at once, is reported, and survives a res
   });
   expect((await runInTerminal(history, [...file, "--max-age", "5"])).code).toBe(2);
 });
+
+test.for([
+  ["--max-bytes", "2GiB", "for 5.0 min, up to 2.0 GiB"],
+  ["--max-age", "1h", "for 60.0 min, up to 1.0 GiB"],
+] as const)(
+  "the initial hour is not promised, and %s replaces it",
+  async ([flag, value, policy]) => {
+    const file = ["-f", (await startNodes(1)).nodesFile];
+    expect(await outputOf(runInTerminal(history, file))).toBe(
+      "The history is retained for up to 60.0 min, up to 1.0 GiB.\n" +
+        "Revisions older than five minutes are retained only up to 64.0 MiB, until a limit is set.\n" +
+        "To keep more, set both limits: --max-bytes alone lowers the age to five minutes.\n",
+    );
+    expect((await runInTerminal(doctor, file)).out).toMatch(
+      /^History: .* of up to 60.0 min, .* of 1.0 GiB \(64.0 MiB beyond 5 min\),/m,
+    );
+    expect(await outputOf(runInTerminal(history, [...file, flag, value]))).toBe(
+      `The history is retained ${policy}.\n`,
+    );
+  },
+);
+
+test.for([
+  ["a server", async () => (await startNodes(1)).clerk()],
+  ["an embedded node", async () => (await start({ dataDir: tempDir() })).clerk],
+] as const)(
+  "the history of %s is short below five minutes, or the age that was set",
+  async ([, connect]) => {
+    const clerk = await connect();
+    const findShort = async (minutes: number): Promise<string | undefined> => {
+      const node = (await clerk.status())[0]!;
+      const full = { historyIsAtLimit: true, historyLimitBytes: 4 * MiB };
+      const status = { ...node.status!, ...full, historyMs: minutes * 60_000 };
+      const { findings } = diagnose([{ ...node, status }], Date.now());
+      return findings.find(({ id }) => id === "history-short")?.what;
+    };
+    await clerk.put("key", "value");
+    expect(await findShort(4)).toBe("The history reaches back 4.0 min instead of 5.0 min");
+    expect(await findShort(6)).toBeUndefined();
+    await clerk.setRetention({ maxAgeMs: 3_600_000 });
+    expect(await findShort(6)).toBe("The history reaches back 6.0 min instead of 60.0 min");
+  },
+);
 
 test("only administrators may change the retention, and only members report a capacity", async () => {
   const cluster = closeAfterTest(await startSecured(1));
@@ -110,7 +155,7 @@ test("one node that serves etcd clients lifts the age limit for good, unless one
       if (leader !== id) cluster.node(leader).raft.transferLeadership(id);
       return leader === id;
     });
-  expect(await getMaxAge()).toBe(300_000);
+  expect(await getMaxAge()).toBe(3_600_000);
   const follower = await cluster.follower();
   environments[follower]!["KV_ETCD_PORT"] = `${(await freePorts(1))[0]}`;
   await cluster.stop(follower);

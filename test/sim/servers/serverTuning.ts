@@ -162,7 +162,7 @@ function drawCluster(prng: Prng): ServerTuning {
   if (prng.chance(linkedChance)) return { ...tuning, ...drawLinked(prng, tuning) };
   const retention = prng.pick<Partial<KvOptions>>([
     { defaultHistoryBytes: 1_000 },
-    { defaultHistoryBytes: 4_000, defaultHistoryMs: 200 },
+    { defaultHistoryBytes: 4_000, defaultHistoryMs: 200, extendedHistoryMs: 200 },
     {},
   ]);
   const users = prng.chance(0.5);
