@@ -1,21 +1,12 @@
-import { copyIntoLarger } from "../../lib/bytes.js";
-import { RowPages } from "./rowPages.js";
 import type { SkipListNodes } from "./skipListNodes.js";
+import { KeyWords, maxEntries, SkipListSpans } from "./skipListSpans.js";
 import type { Versions } from "./versions.js";
 
-/** Length of the key prefix in an entry, in 32-bit words. */
-const prefixInts = 5;
-const prefixBytes = 4 * prefixInts;
-const entryInts = prefixInts + 1;
-const maxEntries = 32;
 /**
  * Neighboring spans are merged if together they have at most this many entries. It is less than `maxEntries`, so that a
  * span that has just been split is not merged again.
  */
 const maxMergedEntries = 24;
-const spanInts = maxEntries * entryInts;
-const pageShift = 7;
-const spansPerPage = 1 << pageShift;
 /** Enough for any store, because each new level takes 16 times as many insertions as the one below it. */
 const maxLevels = 16;
 
@@ -27,107 +18,99 @@ const maxLevels = 16;
  *     level 1   | head        d         k       | | p       t     |
  *     level 0   | head a c | | d e h | | k m n  | | p q s | | t w |
  *
- *     entry     | key's first 20 bytes | node on level 0, otherwise the span below that starts with this key |
+ * An entry's target is a node on level 0, and otherwise the span below that starts with the entry's key.
  *
- * A span is contiguous in memory. With a separately linked entry per key and level, a search among millions of keys
- * would take about twenty cache misses, which is most of the cost of a put.
+ * A span is contiguous in memory, and stores part of each key (see `SkipListSpans`). With a separately linked entry per
+ * key and level, a search among millions of keys would take about twenty cache misses, which is most of the cost of a
+ * put.
  *
  * The class has one position, which the `seek` methods set and the other methods use.
  */
 export class SkipListLevels {
   readonly #nodes: SkipListNodes;
   readonly #versions: Versions;
-  readonly #rows = new RowPages(pageShift, spanInts);
-  readonly #pages = this.#rows.pages;
-  /** The number of entries in each span. */
-  #counts = new Uint8Array(spansPerPage);
+  readonly #spans = new SkipListSpans();
   /** The position: a span and an index into it, per level. The top level has only one span. */
-  readonly #spans = new Int32Array(maxLevels);
+  readonly #path = new Int32Array(maxLevels);
   readonly #indexes = new Int32Array(maxLevels);
   #top = 0;
-  /** The prefix of the key that was last sought, and the space to assemble an entry. */
-  readonly #entry = new Int32Array(entryInts);
+  /** The key that was last sought. */
+  readonly #sought = new KeyWords();
+  /** The result of `#loadKey`. */
+  readonly #loaded = new KeyWords();
 
   constructor(nodes: SkipListNodes, versions: Versions) {
     this.#nodes = nodes;
     this.#versions = versions;
-    this.#createHeadSpan(0);
+    this.#createTopSpan(0);
   }
 
   /** Total allocated memory, in bytes. */
   get memoryBytes(): number {
-    return this.#rows.memoryBytes;
+    return this.#spans.memoryBytes;
   }
 
   /** The node at the position. */
   get node(): number {
-    return this.#getTarget(this.#spans[0]!, this.#indexes[0]!);
+    return this.#spans.target(this.#path[0]!, this.#indexes[0]!);
   }
 
   /** Moves to the last node whose key is less than `key`, or to the head. */
   seek(key: Uint8Array): void {
-    readPrefix(key, this.#entry);
-    for (let level = this.#top; level >= 0; level--) {
-      const span = this.#descendTo(level);
-      // The level above has established that the first entry is less than the key.
-      let low = 0;
-      for (let high = this.#counts[span]!; high - low > 1;) {
-        const middle = (low + high) >> 1;
-        if (this.#isLess(level, span, middle, key)) low = middle;
-        else high = middle;
-      }
-      this.#indexes[level] = low;
-    }
+    this.#sought.load(key, 0, key.length);
+    for (let level = this.#top; level >= 0; level--)
+      this.#indexes[level] = this.#search(level, this.#descendTo(level), key);
   }
 
   /** Moves to the last node, or to the head of an empty list. */
   seekLast(): void {
     for (let level = this.#top; level >= 0; level--)
-      this.#indexes[level] = this.#counts[this.#descendTo(level)]! - 1;
+      this.#indexes[level] = this.#spans.count(this.#descendTo(level)) - 1;
   }
 
   /** Like `seek`, without a search. Returns false, with an unspecified position, unless all keys are less than `key`. */
   seekPastAll(key: Uint8Array): boolean {
-    readPrefix(key, this.#entry);
+    this.#sought.load(key, 0, key.length);
     this.seekLast();
-    return this.node === 0 || this.#isLess(0, this.#spans[0]!, this.#indexes[0]!, key);
+    const last = this.node;
+    return last === 0 || this.#versions.compareKey(this.#nodes.block(last), key, 0) < 0;
   }
 
   /** Returns the nodes of the position's span up to and including the position, without the head. */
   listSpan(): number[] {
     const nodes: number[] = [];
     for (let index = 0; index <= this.#indexes[0]!; index++) {
-      const node = this.#getTarget(this.#spans[0]!, index);
+      const node = this.#spans.target(this.#path[0]!, index);
       if (node !== 0) nodes.push(node);
     }
     return nodes;
   }
 
-  /** Inserts the node of the key that was last sought. Invalidates the position. */
+  /** Inserts the node of the key that was last sought. The node needs no block yet. Invalidates the position. */
   insertNext(node: number): void {
-    this.#entry[prefixInts] = node;
     const isLast = this.#nodes.next(node) === 0;
+    let target = node;
+    let key = this.#sought;
     for (let level = 0; ; level++) {
-      const span = this.#spans[level]!;
+      const span = this.#path[level]!;
       const index = this.#indexes[level]! + 1;
-      if (this.#counts[span]! < maxEntries) return this.#insertEntry(span, index);
+      if (this.#spans.count(span) < maxEntries) return this.#insertEntry(span, index, target, key);
       // When appending at the end, keep the old span full. Keys that arrive in order, as from a snapshot, then waste no
       // space.
       const kept = isLast ? maxEntries : maxEntries / 2;
-      const right = this.#createSpan();
-      this.#moveEntries(span, kept, right);
-      if (index < kept) this.#insertEntry(span, index);
-      else this.#insertEntry(right, index - kept);
-      copyInts(this.#getPage(right), getOffset(right, 0), this.#entry, 0, prefixInts);
-      this.#entry[prefixInts] = right;
-      if (level === this.#top) this.#addLevel();
+      const right = this.#spans.split(span, kept);
+      if (index < kept) this.#insertEntry(span, index, target, key);
+      else this.#insertEntry(right, index - kept, target, key);
+      if (index !== kept) key = this.#loadKey(level, right, 0);
+      target = right;
+      if (level === this.#top) this.#createTopSpan(this.#path[this.#top++]!);
     }
   }
 
   /** Removes the entry that follows the position. Invalidates the position. */
   removeNext(): void {
     let level = 0;
-    while (this.#indexes[level]! + 1 === this.#counts[this.#spans[level]!]) level++;
+    while (this.#indexes[level]! + 1 === this.#spans.count(this.#path[level]!)) level++;
     this.#indexes[level]!++;
     while (--level >= 0) {
       this.#descendTo(level);
@@ -139,141 +122,104 @@ export class SkipListLevels {
   /** Sets the position's span on `level` from the level above, and returns it. */
   #descendTo(level: number): number {
     if (level < this.#top)
-      this.#spans[level] = this.#getTarget(this.#spans[level + 1]!, this.#indexes[level + 1]!);
-    return this.#spans[level]!;
+      this.#path[level] = this.#spans.target(this.#path[level + 1]!, this.#indexes[level + 1]!);
+    return this.#path[level]!;
   }
 
-  /** Returns true if an entry sorts before `key`, whose prefix must be in `#entry`. */
-  #isLess(level: number, span: number, index: number, key: Uint8Array): boolean {
-    const page = this.#getPage(span);
-    const offset = getOffset(span, index);
-    for (let i = 0; i < prefixInts; i++) {
-      const own = page[offset + i]!;
-      const other = this.#entry[i]!;
-      if (own !== other) return own < other;
+  /** Returns the index of the span's last entry that is less than `key`, which must be in `#sought`. */
+  #search(level: number, span: number, key: Uint8Array): number {
+    const spans = this.#spans;
+    // The level above has established that the first entry is less than the key.
+    let low = 0;
+    let high = spans.count(span);
+    const prefixOrder = spans.comparePrefix(span, this.#sought);
+    if (prefixOrder !== 0) return prefixOrder < 0 ? high - 1 : low;
+    let hasReadOtherKey = false;
+    while (high - low > 1) {
+      const middle = (low + high) >> 1;
+      let order = spans.compareEntry(span, middle, this.#sought);
+      if (order === 0) {
+        const block = this.#getBlock(level, span, middle);
+        order = this.#versions.compareKey(block, key, spans.storedBytes(span));
+        hasReadOtherKey ||= order !== 0;
+      }
+      if (order < 0) low = middle;
+      else high = middle;
     }
-    let target = page[offset + prefixInts]!;
-    for (let above = level; above > 0; above--) target = this.#getTarget(target, 0);
-    return this.#versions.compareKey(this.#nodes.block(target), key, prefixBytes) < 0;
+    // Extending the prefix reads all keys of the span, so it waits until the stored bytes fail to tell two keys apart.
+    if (hasReadOtherKey && spans.canExtendPrefix(span)) this.#extendPrefix(level, span);
+    return low;
   }
 
-  #insertEntry(span: number, index: number): void {
-    const page = this.#getPage(span);
-    const offset = getOffset(span, index);
-    const end = getOffset(span, this.#counts[span]!++);
-    if (offset < end) page.copyWithin(offset + entryInts, offset, end);
-    copyInts(this.#entry, 0, page, offset, entryInts);
+  #extendPrefix(level: number, span: number): void {
+    this.#spans.resetPrefix(span, this.#loadKey(level, span, 1));
+    for (let index = this.#spans.count(span) - 1; index > 0; index--)
+      this.#spans.setKey(span, index, this.#loadKey(level, span, index));
+  }
+
+  /** Returns the block that holds an entry's full key. */
+  #getBlock(level: number, span: number, index: number): number {
+    let target = this.#spans.target(span, index);
+    for (let above = level; above > 0; above--) target = this.#spans.target(target, 0);
+    return this.#nodes.block(target);
+  }
+
+  /** Returns an entry's key, which is valid until the next call. */
+  #loadKey(level: number, span: number, index: number): KeyWords {
+    const versions = this.#versions;
+    const block = this.#getBlock(level, span, index);
+    const { bytes } = versions.getMemory(block);
+    return this.#loaded.load(bytes, versions.keyOffset(block), versions.keyLength(block));
+  }
+
+  #insertEntry(span: number, index: number, target: number, key: KeyWords): void {
+    this.#spans.insert(span, index, target);
+    if (index > 0) this.#spans.setKey(span, index, key);
   }
 
   /** Removes the position's entry on `level`. The head is never removed, so the top span never becomes empty. */
   #removeEntry(level: number): void {
-    const span = this.#spans[level]!;
+    const span = this.#path[level]!;
     const index = this.#indexes[level]!;
-    const page = this.#getPage(span);
-    const offset = getOffset(span, index);
-    page.copyWithin(offset, offset + entryInts, getOffset(span, this.#counts[span]!--));
+    this.#spans.remove(span, index);
     if (level === this.#top) return;
-    if (this.#counts[span] === 0) return this.#removeSpan(level, span);
-    // The key that is now first in its span is promoted in place of the removed one.
-    for (let below = level; below < this.#top && this.#indexes[below] === 0; below++) {
-      const above = this.#spans[below + 1]!;
-      const to = getOffset(above, this.#indexes[below + 1]!);
-      copyInts(page, offset, this.#getPage(above), to, prefixInts);
-    }
+    if (this.#spans.count(span) === 0) return this.#removeSpan(level, span);
+    if (index === 0) this.#promoteFirst(level, span);
     const indexAbove = this.#indexes[level + 1]!;
     if (!this.#merge(level, indexAbove)) this.#merge(level, indexAbove + 1);
   }
 
+  /** Stores the new first key of the position's span on the one level where it is not the first of a span. */
+  #promoteFirst(level: number, span: number): void {
+    let above = level + 1;
+    while (this.#indexes[above] === 0) above++;
+    this.#spans.setKey(this.#path[above]!, this.#indexes[above]!, this.#loadKey(level, span, 0));
+  }
+
   /** Appends a span on `level` to its predecessor if both are sparse. `index` is its entry on the level above. */
   #merge(level: number, index: number): boolean {
-    const above = this.#spans[level + 1]!;
-    if (index === 0 || index === this.#counts[above]) return false;
-    const left = this.#getTarget(above, index - 1);
-    const right = this.#getTarget(above, index);
-    if (this.#counts[left]! + this.#counts[right]! > maxMergedEntries) return false;
-    this.#moveEntries(right, 0, left);
+    const spans = this.#spans;
+    const above = this.#path[level + 1]!;
+    if (index === 0 || index === spans.count(above)) return false;
+    const left = spans.target(above, index - 1);
+    const right = spans.target(above, index);
+    if (spans.count(left) + spans.count(right) > maxMergedEntries) return false;
+    spans.merge(left, right, this.#loadKey(level, right, 0));
     this.#indexes[level + 1] = index;
     this.#removeSpan(level, right);
     return true;
   }
 
   #removeSpan(level: number, span: number): void {
-    this.#rows.release(span);
+    this.#spans.release(span);
     this.#removeEntry(level + 1);
   }
 
-  /** Moves the entries of `from` that start at `index` to the end of `to`. */
-  #moveEntries(from: number, index: number, to: number): void {
-    const count = this.#counts[from]! - index;
-    const [source, target] = [getOffset(from, index), getOffset(to, this.#counts[to]!)];
-    copyInts(this.#getPage(from), source, this.#getPage(to), target, count * entryInts);
-    this.#counts[from] = index;
-    this.#counts[to]! += count;
-  }
-
-  #addLevel(): void {
-    const span = this.#createHeadSpan(this.#spans[this.#top++]!);
-    this.#spans[this.#top] = span;
+  /** Creates the span of the top level with only the head, and moves there. */
+  #createTopSpan(target: number): void {
+    const span = this.#spans.create();
+    this.#spans.insert(span, 0, target);
+    this.#path[this.#top] = span;
     this.#indexes[this.#top] = 0;
   }
-
-  /** Returns a span with only the head, whose prefix is never read. */
-  #createHeadSpan(target: number): number {
-    const span = this.#createSpan();
-    this.#counts[span] = 1;
-    this.#getPage(span)[getOffset(span, 0) + prefixInts] = target;
-    return span;
-  }
-
-  /** Returns an empty span. */
-  #createSpan(): number {
-    const span = this.#rows.allocate();
-    if (span === this.#counts.length)
-      this.#counts = copyIntoLarger(this.#counts, new Uint8Array(2 * span));
-    return span;
-  }
-
-  #getTarget(span: number, index: number): number {
-    return this.#getPage(span)[getOffset(span, index) + prefixInts]!;
-  }
-
-  #getPage(span: number): Int32Array {
-    return this.#pages[span >> pageShift]!;
-  }
-}
-
-function getOffset(span: number, index: number): number {
-  return (span & (spansPerPage - 1)) * spanInts + index * entryInts;
-}
-
-function copyInts(
-  from: Int32Array,
-  start: number,
-  to: Int32Array,
-  at: number,
-  count: number,
-): void {
-  for (let i = 0; i < count; i++) to[at + i] = from[start + i]!;
-}
-
-/**
- * Fills `prefix` with the key's leading bytes, zero-padded. The words are encoded so that signed integer comparison
- * matches lexicographic byte order.
- */
-function readPrefix(key: Uint8Array, prefix: Int32Array): void {
-  for (let i = 0; i < prefixInts; i++) {
-    const at = 4 * i;
-    const word = at + 4 <= key.length ? wordAt(key, at) : lastWord(key, at);
-    prefix[i] = word ^ 0x80000000;
-  }
-}
-
-function wordAt(key: Uint8Array, at: number): number {
-  return (key[at]! << 24) | (key[at + 1]! << 16) | (key[at + 2]! << 8) | key[at + 3]!;
-}
-
-function lastWord(key: Uint8Array, from: number): number {
-  let word = 0;
-  for (let at = from; at < key.length; at++) word |= key[at]! << (24 - 8 * (at - from));
-  return word;
 }

@@ -197,4 +197,20 @@ export const dataMutants: readonly Mutant[] = [
     from: "(frsize || bsize)",
     to: "bsize",
   },
+  {
+    name: "span keeps a prefix that a key lacks",
+    breaks: "the skip list misplaces keys next to others that share a long prefix",
+    layer,
+    file: "kvserver/mvcc/skipListSpans.ts",
+    from: "this.#shortenPrefix(span, length);",
+    to: "",
+  },
+  {
+    name: "spans merged with different prefixes",
+    breaks: "the skip list misplaces keys after deletions among keys with long prefixes",
+    layer,
+    file: "kvserver/mvcc/skipListSpans.ts",
+    from: "this.#shortenPrefix(right, length);",
+    to: "",
+  },
 ];
