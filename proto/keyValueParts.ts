@@ -147,6 +147,7 @@ export function readEntry(reader: MessageReader): KvEntry {
   let version = 0;
   let lease = noBytes;
   let ttlMs = 0;
+  let formerExpiry = 0;
   while (reader.pos < reader.len) {
     const field = reader.tag();
     if (field === tag.bytes1) key = reader.plainBytes();
@@ -156,22 +157,25 @@ export function readEntry(reader: MessageReader): KvEntry {
     else if (field === tag.varint5) version = reader.int64();
     else if (field === tag.bytes6) lease = reader.plainBytes();
     else if (field === tag.varint7) ttlMs = reader.int64();
+    else if (field === tag.varint8) formerExpiry = reader.int32();
     else reader.skipType(field & 7);
   }
-  return { key, value, createRevision, modRevision, version, lease, ttlMs };
+  const entry = { key, value, createRevision, modRevision, version, lease, ttlMs };
+  return formerExpiry === 0 ? entry : { ...entry, formerExpiry };
 }
 
 /** Precomputes the entry's size, which is faster than `writePart`. A range can have thousands of entries. */
 export function writeEntryPart(writer: ByteWriter, field: number, entry: Init<KvEntry>): void {
   const { key = noBytes, value = noBytes, lease = noBytes } = entry;
-  const { createRevision = 0, modRevision = 0, version = 0, ttlMs = 0 } = entry;
+  const { createRevision = 0, modRevision = 0, version = 0, ttlMs = 0, formerExpiry = 0 } = entry;
   const lengths =
     varintFieldBytes(key.length) + varintFieldBytes(value.length) + varintFieldBytes(lease.length);
   const numbers =
     varintFieldBytes(createRevision) +
     varintFieldBytes(modRevision) +
     varintFieldBytes(version) +
-    varintFieldBytes(ttlMs);
+    varintFieldBytes(ttlMs) +
+    varintFieldBytes(formerExpiry);
   writer.uint32(field).uint32(lengths + key.length + value.length + lease.length + numbers);
   writer.field(tag.bytes1, key.length).raw(key);
   writer.field(tag.bytes2, value.length).borrowRaw(value);
@@ -180,6 +184,7 @@ export function writeEntryPart(writer: ByteWriter, field: number, entry: Init<Kv
   writeNumber(writer, tag.varint5, version);
   writeBytes(writer, tag.bytes6, lease);
   writeNumber(writer, tag.varint7, ttlMs);
+  writeNumber(writer, tag.varint8, formerExpiry);
 }
 
 export const noEntry: KvEntry = {

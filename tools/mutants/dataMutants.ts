@@ -93,6 +93,22 @@ export const dataMutants: readonly Mutant[] = [
     to: "0",
   },
   {
+    name: "saved history loses its leases",
+    breaks: "after a restart, an old version of a leased key looks permanent",
+    layer,
+    file: "kvserver/state/stateSnapshot.ts",
+    from: "version.lease === 0 ? 0 : ttlFlag",
+    to: "version.lease === 0 || version.lease % 2 === 1 ? 0 : ttlFlag",
+  },
+  {
+    name: "an old version hides its former expiry",
+    breaks: "an export of a past revision makes an expiring key permanent",
+    layer,
+    file: "kvserver/state/results.ts",
+    from: "return { ...entry, formerExpiry };",
+    to: "return entry;",
+  },
+  {
     name: "TTL dropped before the upgrade",
     breaks: "a C++-compatible cluster accepts a put with a TTL and never expires the key",
     layer,

@@ -37,7 +37,13 @@ describe.each(["in memory", "from a snapshot"])("the TTL of an old version %s", 
     ["is not another key's", expiring, [remove, put({ key: bytes("x"), ttlMs: 900 })], 1],
     ["is absent if it had none", put(), [expiring], 0],
     ["is absent if it had none, and the key is gone", put(), [remove], 0],
-    ["is absent if it had a lease", put({ lease }), [remove], 0],
+    // A snapshot records only that a version had an expiry.
+    [
+      "shows a lease only after a restore",
+      put({ lease }),
+      [remove],
+      source === "in memory" ? 0 : 1,
+    ],
   ])("%s", async (_, first, later, ttlMs) => {
     const original = machineOfVersion2();
     const write = (it: KvOperation) => original.apply(createWrite({ operations: [it] }), 0);
