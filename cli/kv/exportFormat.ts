@@ -56,10 +56,16 @@ export class ExportParser {
 
   /** Returns undefined for a line without a key. @throws Error */
   parse(line: Buffer): ExportedKey | undefined {
+    const isFirst = this.#state === "empty";
+    if (isFirst && isUtf16(line))
+      throw new Error(
+        'the input is UTF-16, which ">" writes in Windows PowerShell: convert it to UTF-8, or export with --output FILE',
+      );
     if (!isUtf8(line)) throw new Error('invalid UTF-8; put binary data in "valueBase64"');
     // This also removes a byte order mark and a carriage return.
     const text = line.toString().trim();
     if (text === "") return undefined;
+    if (isFirst) rejectOtherLayouts(text);
     const fields = parseObject(text);
     if ("format" in fields) this.#begin(fields);
     else if ("end" in fields) this.#end(fields);
@@ -103,6 +109,19 @@ export class ExportParser {
     if (this.#state === "afterHeader")
       throw new Error("the export has no end line: it has failed, or was truncated");
   }
+}
+
+/** Checks for a byte order mark or "{", in either byte order. */
+function isUtf16(firstLine: Buffer): boolean {
+  return /^(fffe|feff|007b|7b00)/.test(firstLine.toString("hex", 0, 2));
+}
+
+function rejectOtherLayouts(firstLine: string): void {
+  const expected = "but must have one object per line: convert it with";
+  if (firstLine.startsWith("["))
+    throw new Error(`the input is a JSON array, ${expected} jq -c ".[]" FILE`);
+  if (firstLine === "{")
+    throw new Error(`the input is pretty-printed JSON, ${expected} jq -c . FILE`);
 }
 
 function parseObject(text: string): Fields {

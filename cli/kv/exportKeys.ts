@@ -1,56 +1,107 @@
-/** `mprpc-raft kv export`: writes the keys of one revision, from the store or from a backup. */
+/** `mprpc-raft kv export`: writes the keys of the store or of a backup. */
 
 import { getInternals, type Clerk } from "../../clerk/clerk.js";
-import { bytes, type KeyValue } from "../../clerk/index.js";
+import { Pages } from "../../clerk/list.js";
 import { readBackupKeys } from "../../kvserver/backup/backupKeys.js";
 import { KiB } from "../../lib/bytes.js";
 import { nodeFs } from "../../lib/files/nodeFs.js";
-import { reservedPrefix } from "../../proto/keyValue.js";
-import { exitCodes, UsageError } from "../commandLine.js";
+import {
+  FormerExpiry,
+  prefixRange,
+  reservedPrefix,
+  skipReserved,
+  type KvEntry,
+} from "../../proto/keyValue.js";
+import { exitCodes, printError, UsageError } from "../commandLine.js";
 import { endLine, formatHeader, formatKey, type ExportedKey } from "./exportFormat.js";
 import { parseRevision, type KvArguments, type KvContext } from "./kvContext.js";
+import { writeNewFile, type WriteText } from "./newFile.js";
 import { formatKeyCount, isReserved, parseBytes, startsWith, toReserved } from "./notation.js";
+import { readLatest } from "./readLatest.js";
 import { StatusLine } from "./statusLine.js";
 import { explainCompaction, getLatestRevision } from "./undo.js";
+
+interface SourceKey extends ExportedKey {
+  readonly isLeased: boolean;
+}
 
 /** A part of the source. Keys include their namespace. */
 interface Page {
   readonly revision: number;
-  readonly keys: readonly (ExportedKey & { readonly isLeased: boolean })[];
+  readonly keys: readonly SourceKey[];
   /** Number of keys that belong to the prefix, but are stored under `reservedPrefix`. */
-  readonly reservedCount: number;
+  readonly reservedCount?: number;
+  /** Number of keys with a TTL that have changed since `revision`. `keys` has their current version. */
+  readonly newerCount?: number;
+  /** Number of keys with a TTL that have expired or been deleted since `revision`. `keys` omits them. */
+  readonly goneCount?: number;
 }
+
+type Source = (signal: AbortSignal | undefined) => AsyncIterable<Page>;
 
 /** These limits keep the deadlines of a page within one request and one reply. */
 const maxPageKeys = 1_000;
 const maxPageBytes = 256 * KiB;
 
 export function exportStore(context: KvContext): Promise<number> {
-  return writeExport(context, readStore(context, getPrefix(context)));
+  return writeExport(context, (signal) => readStore(context, getPrefix(context), signal));
 }
 
 export function exportBackup(args: KvArguments, file: string): Promise<number> {
   if (args.values.revision !== undefined)
     throw new UsageError("--backup and --revision are mutually exclusive");
-  return writeExport(args, readBackup(file, getPrefix(args)));
+  return writeExport(args, () => readBackup(file, getPrefix(args)));
 }
 
 function getPrefix({ namespace, operands, values }: KvArguments): Buffer {
   return Buffer.concat([namespace, parseBytes(operands[0] ?? "", values)]);
 }
 
-async function writeExport(
-  { namespace, terminal }: KvArguments,
+async function writeExport(args: KvArguments, source: Source): Promise<number> {
+  const { terminal, values } = args;
+  const { output = "-" } = values;
+  if (output === "") throw new UsageError("--output needs a file name");
+  if (output === "-") {
+    const write: WriteText = (text) => terminal.writeOut(text);
+    const status = new StatusLine(terminal, !terminal.stdoutIsTty);
+    terminal.writeErr(await writePages(args, source(undefined), write, status));
+    return exitCodes.done;
+  }
+  // The default handling of a signal would leave the temporary file behind.
+  const signal = terminal.interrupted();
+  try {
+    const report = await writeNewFile(output, (write) => {
+      const writeUnlessInterrupted: WriteText = (text) => {
+        signal.throwIfAborted();
+        return write(text);
+      };
+      return writePages(args, source(signal), writeUnlessInterrupted, new StatusLine(terminal));
+    });
+    terminal.writeErr(report);
+    return exitCodes.done;
+  } catch (error) {
+    if (!signal.aborted) throw error;
+    printError(terminal, "interrupted. No file was created.");
+    return exitCodes.interrupted;
+  }
+}
+
+/** Returns the report for the user. */
+async function writePages(
+  { namespace }: KvArguments,
   pages: AsyncIterable<Page>,
-): Promise<number> {
-  const status = new StatusLine(terminal, !terminal.stdoutIsTty);
-  const counts = { exported: 0, unknown: 0, leased: 0, reserved: 0 };
+  write: WriteText,
+  status: StatusLine,
+): Promise<string> {
+  const counts = { exported: 0, unknown: 0, leased: 0, reserved: 0, newer: 0, gone: 0 };
   let revision: number | undefined;
   try {
     for await (const page of pages) {
       let text = revision === undefined ? formatHeader(page.revision) : "";
       revision = page.revision;
-      counts.reserved += page.reservedCount;
+      counts.reserved += page.reservedCount ?? 0;
+      counts.newer += page.newerCount ?? 0;
+      counts.gone += page.goneCount ?? 0;
       for (const { key, value, deadlineMs, isLeased } of page.keys) {
         counts[isLeased ? "leased" : "exported"]++;
         // A leased key belongs to a process that may be gone, and its copy would never expire.
@@ -58,75 +109,100 @@ async function writeExport(
         if (deadlineMs === "unknown") counts.unknown++;
         text += formatKey({ key: key.subarray(namespace.length), value, deadlineMs });
       }
-      await terminal.writeOut(text);
+      await write(text);
       status.show(`export: ${formatKeyCount(counts.exported)}`);
     }
   } finally {
     status.clear();
   }
-  await terminal.writeOut(endLine);
-  const { exported, unknown, leased, reserved } = counts;
+  await write(endLine);
+  const { exported, unknown, leased, reserved, newer, gone } = counts;
   const report = [
     `Exported ${formatKeyCount(exported)} at revision ${revision}.`,
+    newer > 0 &&
+      `Took the current version of ${formatKeyCount(newer)} with a TTL that changed during the export.`,
+    gone > 0 &&
+      `Skipped ${formatKeyCount(gone)} with a TTL that expired or got deleted during the export.`,
     leased > 0 && `Skipped ${formatKeyCount(leased)} with a lease.`,
     reserved > 0 &&
       `Skipped ${formatKeyCount(reserved)} of jobs, schedules and locks under ${reservedPrefix}.`,
     unknown > 0 &&
       `The history lacks the deadline of ${formatKeyCount(unknown)}, so the import needs --ttl-if-unknown MS.`,
   ];
-  terminal.writeErr(`${report.filter(Boolean).join("\n")}\n`);
-  return exitCodes.done;
+  return `${report.filter(Boolean).join("\n")}\n`;
 }
 
-async function* readStore({ root, values }: KvContext, prefix: Buffer): AsyncGenerator<Page> {
-  // Without a revision, a list that outlasts the history would continue at a later one.
-  const revision = parseRevision(values) ?? (await getLatestRevision(root));
+async function* readStore(
+  { root, values }: KvContext,
+  prefix: Buffer,
+  signal: AbortSignal | undefined,
+): AsyncGenerator<Page> {
+  const requested = parseRevision(values);
+  const revision = requested ?? (await getLatestRevision(root, signal));
+  const toPage = async (entries: readonly KvEntry[]): Promise<Page> => ({
+    revision,
+    ...(await addDeadlines(root, entries, requested !== undefined, signal)),
+  });
   try {
     const reservedCount = isReserved(prefix)
       ? 0
-      : await root.count({ prefix: toReserved(prefix) }, { revision });
+      : await root.count({ prefix: toReserved(prefix) }, { revision, signal });
     yield { revision, keys: [], reservedCount };
-    let entries: KeyValue<Buffer>[] = [];
+    const ranges = skipReserved(prefixRange(prefix));
+    const replies = new Pages(getInternals(root).calls, ranges, revision, { signal });
+    let entries: KvEntry[] = [];
     let size = 0;
-    for await (const entry of root.withCodec(bytes).list({ prefix }, { revision })) {
-      entries.push(entry);
-      size += entry.keyBytes.length + entry.value.length;
-      if (entries.length < maxPageKeys && size < maxPageBytes) continue;
-      yield { revision, keys: await addDeadlines(root, entries), reservedCount: 0 };
-      [entries, size] = [[], 0];
-    }
-    yield { revision, keys: await addDeadlines(root, entries), reservedCount: 0 };
+    for (let reply = await replies.next(); reply !== null; reply = await replies.next())
+      for (const entry of reply) {
+        entries.push(entry);
+        size += entry.key.length + entry.value.length;
+        if (entries.length < maxPageKeys && size < maxPageBytes) continue;
+        yield await toPage(entries);
+        [entries, size] = [[], 0];
+      }
+    yield await toPage(entries);
   } catch (error) {
     throw explainCompaction(error, revision);
   }
 }
 
 /**
- * The `ttlMs` of an entry is that of the key's current version, and may have been read long ago if the output is slow.
- * This therefore reads it again, together with the revision to which it belongs.
+ * The store knows only the deadline of a key's current version, and an entry may have been read long ago if the output
+ * is slow. This therefore reads the keys with a TTL again.
+ * @param keepsVersions whether a key that has changed keeps its old version, whose deadline is unknown.
  */
 async function addDeadlines(
   root: Clerk,
-  entries: readonly KeyValue<Buffer>[],
-): Promise<Page["keys"]> {
-  const expiring = entries.filter(({ ttlMs }) => ttlMs !== undefined);
-  const deadlines = new Map<KeyValue<Buffer>, ExportedKey["deadlineMs"]>();
-  if (expiring.length > 0) {
-    const reads = expiring.map(({ keyBytes }) => ({ key: keyBytes, keysOnly: true }));
-    const { results } = await getInternals(root).calls.read("export", { reads });
-    const nowMs = Date.now();
-    for (const [at, entry] of expiring.entries()) {
-      const current = results[at]?.entries[0];
-      const isCurrent = current?.modRevision === entry.revision;
-      deadlines.set(entry, isCurrent ? nowMs + current.ttlMs : "unknown");
+  entries: readonly KvEntry[],
+  keepsVersions: boolean,
+  signal: AbortSignal | undefined,
+): Promise<Omit<Page, "revision">> {
+  const expiring = entries.filter(
+    ({ ttlMs, formerExpiry }) => ttlMs > 0 || formerExpiry === FormerExpiry.ttl,
+  );
+  const names = expiring.map(({ key }) => key);
+  const found = await readLatest(root, names, { keysOnly: keepsVersions, signal });
+  const nowMs = Date.now();
+  const latest = new Map(expiring.map((entry, at) => [entry, found[at]]));
+  const keys: SourceKey[] = [];
+  let [newerCount, goneCount] = [0, 0];
+  for (const entry of entries) {
+    const current = latest.has(entry) ? latest.get(entry) : entry;
+    const deadlineMs = current?.ttlMs ? nowMs + current.ttlMs : undefined;
+    if (current?.modRevision === entry.modRevision) keys.push(toSourceKey(entry, deadlineMs));
+    else if (keepsVersions) keys.push(toSourceKey(entry, "unknown"));
+    else if (current === undefined) goneCount++;
+    else {
+      keys.push(toSourceKey(current, deadlineMs));
+      newerCount++;
     }
   }
-  return entries.map((entry) => ({
-    key: entry.keyBytes,
-    value: entry.value,
-    isLeased: entry.lease !== undefined,
-    deadlineMs: deadlines.get(entry),
-  }));
+  return { keys, newerCount, goneCount };
+}
+
+function toSourceKey(entry: KvEntry, deadlineMs: SourceKey["deadlineMs"]): SourceKey {
+  const isLeased = entry.lease.length > 0 || entry.formerExpiry === FormerExpiry.lease;
+  return { key: Buffer.from(entry.key), value: Buffer.from(entry.value), isLeased, deadlineMs };
 }
 
 async function* readBackup(file: string, prefix: Buffer): AsyncGenerator<Page> {

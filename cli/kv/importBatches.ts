@@ -2,6 +2,7 @@
 
 import { createHash } from "node:crypto";
 import { kvDefaults } from "../../kvserver/options.js";
+import { KiB } from "../../lib/bytes.js";
 import { getErrorMessage } from "../../lib/errors.js";
 import { quoteKey } from "../../lib/escape.js";
 import { reservedPrefix } from "../../proto/keyValue.js";
@@ -25,6 +26,8 @@ export interface ImportRules {
   /** Maximum total size of the keys and values in one request. */
   readonly maxBytes: number;
   readonly ttlIfUnknownMs: number | undefined;
+  /** Whether to accept a value that exceeds one request. Its key gets a batch of its own. */
+  readonly splitsLarge: boolean;
 }
 
 /** Each key takes a check and a put. */
@@ -32,7 +35,7 @@ const maxBatchKeys = replicated.maxTxnItems / 2;
 /** Upper bound on the tags and lengths of those two, and on the TTL. */
 const keyOverheadBytes = 48;
 /** JSON needs up to six characters for a byte. */
-const maxEscapedBytes = 6;
+const maxLineBytes = 6 * (kvDefaults.maxKeyBytes + replicated.maxValueBytes) + KiB;
 /** Longer keys are remembered by their digest. */
 const maxRememberedKeyBytes = 64;
 
@@ -63,7 +66,7 @@ export async function* readBatches(
     }
   };
 
-  for await (const lines of splitLines(input, rules.maxBytes * maxEscapedBytes))
+  for await (const lines of splitLines(input, maxLineBytes))
     for (const text of lines) {
       line++;
       const imported = parse(text);
@@ -86,14 +89,23 @@ function countBytes({ key, value }: ImportedKey): number {
   return 2 * key.length + value.length;
 }
 
+/** Returns how much of a key's value fits in one request. */
+export function getMaxPartBytes(key: Buffer, rules: ImportRules): number {
+  return rules.maxBytes - 2 * key.length;
+}
+
 function checkKey(imported: ImportedKey, rules: ImportRules): void {
   const { key, value, deadlineMs } = imported;
   if (key.length > kvDefaults.maxKeyBytes)
     throw new Error(`the key is too long: ${key.length} bytes (limit ${kvDefaults.maxKeyBytes})`);
-  const excess = countBytes(imported) - rules.maxBytes;
-  if (excess > 0)
+  if (value.length > replicated.maxValueBytes)
     throw new Error(
-      `the value of ${quoteKey(key)} is too large: ${value.length} bytes (limit ${value.length - excess})`,
+      `the value of ${quoteKey(key)} is too large: ${value.length} bytes (limit ${replicated.maxValueBytes})`,
+    );
+  if (value.length > getMaxPartBytes(key, rules) && !rules.splitsLarge)
+    throw new Error(
+      `the value of ${quoteKey(key)} is too large for one request (${value.length} bytes): ` +
+        "add --split-large to write it in several appends, between which other clients can see a part of it",
     );
   // For example, a lock's key without its lease would never be released.
   if (isReserved(key) && !isReserved(rules.namespace))

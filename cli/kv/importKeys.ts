@@ -8,12 +8,19 @@ import { bytes, ClerkError, type Namespace } from "../../clerk/index.js";
 import { clerkDefaults } from "../../clerk/options.js";
 import { getErrorMessage } from "../../lib/errors.js";
 import { quoteKey } from "../../lib/escape.js";
+import type { KvEntry } from "../../proto/keyValue.js";
 import { replicated } from "../../proto/limits.js";
 import { exitCodes, parseInteger, printError, UsageError } from "../commandLine.js";
 import { parseTimeout } from "../openClerk.js";
-import { readBatches, type ImportedKey, type ImportRules } from "./importBatches.js";
+import {
+  getMaxPartBytes,
+  readBatches,
+  type ImportedKey,
+  type ImportRules,
+} from "./importBatches.js";
 import type { KvContext } from "./kvContext.js";
 import { formatKeyCount } from "./notation.js";
+import { readLatest } from "./readLatest.js";
 import { StatusLine } from "./statusLine.js";
 
 /** What an import does with a key. */
@@ -23,6 +30,7 @@ interface Step {
   readonly imported: ImportedKey;
   readonly action: Action;
   readonly ttlMs: number | undefined;
+  readonly stored: KvEntry | undefined;
 }
 
 class Tally {
@@ -35,26 +43,33 @@ class Tally {
     expired: 0,
   };
   total = 0;
-  #firstConflict: ImportedKey | undefined;
+  #firstConflict: Step | undefined;
 
   add(steps: readonly Step[]): this {
     this.total += steps.length;
-    for (const { imported, action } of steps) {
-      this.counts[action]++;
-      if (action === "conflicting") this.#firstConflict ??= imported;
+    for (const step of steps) {
+      this.counts[step.action]++;
+      if (step.action === "conflicting") this.#firstConflict ??= step;
     }
     return this;
   }
 
   rejectConflicts(): void {
     if (this.#firstConflict === undefined) return;
-    const { line, key } = this.#firstConflict;
+    const { line, key } = this.#firstConflict.imported;
     const others = this.counts.conflicting - 1;
     throw new Error(
-      `line ${line}: ${quoteKey(key)} exists with another value${others > 0 ? ` (and ${others} more)` : ""}: ` +
+      `line ${line}: ${quoteKey(key)} exists with ${describeConflict(this.#firstConflict)}${others > 0 ? ` (and ${others} more)` : ""}: ` +
         "choose --overwrite or --skip-existing",
     );
   }
+}
+
+function describeConflict({ imported, stored, ttlMs }: Step): string {
+  if (!imported.value.equals(stored!.value)) return "another value";
+  return ttlMs === undefined
+    ? "the same value, but expires, unlike in the input"
+    : "the same value, but never expires, unlike in the input";
 }
 
 export async function importKeys(context: KvContext): Promise<number> {
@@ -66,7 +81,7 @@ export async function importKeys(context: KvContext): Promise<number> {
   } catch (error) {
     const { written, inFlight, signal } = importer;
     const problem = signal.aborted ? "interrupted" : getErrorMessage(error);
-    printError(terminal, `${problem}. ${describeWritten(written, inFlight)}`);
+    printError(terminal, `${problem}. ${describeWritten(importer)}`);
     if (signal.aborted) return exitCodes.interrupted;
     return written + inFlight > 0 ? exitCodes.outcomeUnknown : exitCodes.failed;
   }
@@ -80,10 +95,14 @@ export async function importKeys(context: KvContext): Promise<number> {
   return exitCodes.done;
 }
 
-function describeWritten(written: number, inFlight: number): string {
+function describeWritten({ written, inFlight, partialKey }: Importer): string {
   if (written + inFlight === 0) return "Nothing was written.";
   const more = inFlight > 0 ? `, and possibly ${inFlight} more` : "";
-  return `Wrote ${formatKeyCount(written)}${more}. It is safe to repeat the import.`;
+  const advice =
+    partialKey === undefined
+      ? "It is safe to repeat the import."
+      : `${quoteKey(partialKey)} may have only a part of its value: delete it before you repeat the import.`;
+  return `Wrote ${formatKeyCount(written)}${more}. ${advice}`;
 }
 
 class Importer {
@@ -92,6 +111,8 @@ class Importer {
   written = 0;
   /** Number of keys in a transaction whose outcome is unknown. */
   inFlight = 0;
+  /** The key whose value is being written in several requests. */
+  partialKey: Buffer | undefined;
   readonly #context: KvContext;
   readonly #store: Namespace<string | Uint8Array, Buffer>;
   readonly #rules: ImportRules;
@@ -110,7 +131,8 @@ class Importer {
     this.signal = terminal.interrupted();
     this.#context = context;
     this.#store = root.withCodec(bytes);
-    this.#rules = { namespace, maxBytes: getInternals(root).calls.maxBytes, ttlIfUnknownMs };
+    const { maxBytes } = getInternals(root).calls;
+    this.#rules = { namespace, maxBytes, ttlIfUnknownMs, splitsLarge: values.splitLarge === true };
     this.#status = new StatusLine(terminal);
     this.#timeoutMs = parseTimeout(values).timeoutMs ?? clerkDefaults.timeoutMs;
   }
@@ -181,17 +203,17 @@ class Importer {
     throw new Error(`other clients kept changing the keys of ${lines} until the timeout`);
   }
 
-  async #read(keys: readonly ImportedKey[]): Promise<(Buffer | undefined)[]> {
-    const reads: Promise<(Buffer | undefined)[]>[] = [];
+  async #read(keys: readonly ImportedKey[]): Promise<(KvEntry | undefined)[]> {
+    const reads: Promise<(KvEntry | undefined)[]>[] = [];
     for (let at = 0; at < keys.length; at += replicated.maxRequestItems) {
       const names = keys.slice(at, at + replicated.maxRequestItems).map(({ key }) => key);
-      reads.push(this.#store.getMany(names, { signal: this.signal }));
+      reads.push(readLatest(this.#context.root, names, { signal: this.signal }));
     }
     return (await Promise.all(reads)).flat();
   }
 
-  /** @param stored the values that the keys have in the store. */
-  #plan(keys: readonly ImportedKey[], stored: readonly (Buffer | undefined)[]): Step[] {
+  /** @param stored the entries that the keys have in the store. */
+  #plan(keys: readonly ImportedKey[], stored: readonly (KvEntry | undefined)[]): Step[] {
     const nowMs = Date.now();
     return keys.map((imported, at) => {
       const ttlMs = this.#getTtlMs(imported, nowMs);
@@ -199,6 +221,7 @@ class Importer {
       return {
         imported,
         ttlMs,
+        stored: stored[at],
         action: isExpired ? "expired" : this.#choose(imported, stored[at]),
       };
     });
@@ -209,12 +232,14 @@ class Importer {
     return deadlineMs === undefined ? undefined : deadlineMs - nowMs;
   }
 
-  #choose({ value }: ImportedKey, stored: Buffer | undefined): Action {
+  #choose({ value, deadlineMs }: ImportedKey, stored: KvEntry | undefined): Action {
     const { overwrite, skipExisting } = this.#context.values;
     if (stored === undefined) return "created";
     // Even an equal value is overwritten, because its TTL or lease may differ.
     if (overwrite === true) return "overwritten";
-    if (stored.equals(value)) return "unchanged";
+    // Two deadlines are not compared, because each is computed from another reading of a clock.
+    const expires = stored.ttlMs > 0 || stored.lease.length > 0;
+    if (value.equals(stored.value) && expires === (deadlineMs !== undefined)) return "unchanged";
     return skipExisting === true ? "skipped" : "conflicting";
   }
 
@@ -223,24 +248,47 @@ class Importer {
     const transaction = this.#store.transaction();
     const mayOverwrite = this.#context.values.overwrite === true;
     let puts = 0;
+    let split: ImportedKey | undefined;
     for (const { imported, action, ttlMs } of steps) {
       const { key, value } = imported;
       if (action === "unchanged") transaction.compare(key, "value", "=", value);
       if (action === "created" && !mayOverwrite) transaction.check(key, null);
       if (action !== "created" && action !== "overwritten") continue;
-      transaction.put(key, value, ttlMs === undefined ? undefined : { ttlMs });
+      const part = value.subarray(0, getMaxPartBytes(key, this.#rules));
+      if (part.length < value.length) split = imported;
+      transaction.put(key, part, ttlMs === undefined ? undefined : { ttlMs });
       puts++;
     }
     if (puts === 0) return true;
     this.inFlight = puts;
-    try {
-      const { ok } = await transaction.commit({ signal: this.signal });
-      this.inFlight = 0;
-      if (ok) this.written += puts;
-      return ok;
-    } catch (error) {
-      if (error instanceof ClerkError && !error.mayHaveHappened) this.inFlight = 0;
-      throw error;
+    this.partialKey = split?.key;
+    const { ok, revision } = await transaction
+      .commit({ signal: this.signal })
+      .catch((error: unknown) => {
+        if (error instanceof ClerkError && !error.mayHaveHappened)
+          [this.inFlight, this.partialKey] = [0, undefined];
+        throw error;
+      });
+    this.inFlight = 0;
+    if (ok) this.written += puts;
+    if (ok && split !== undefined) await this.#appendRest(split, revision);
+    this.partialKey = undefined;
+    return ok;
+  }
+
+  /** @param firstRevision the revision that wrote the first part of the value. */
+  async #appendRest({ key, value, line }: ImportedKey, firstRevision: number): Promise<void> {
+    const partBytes = getMaxPartBytes(key, this.#rules);
+    let revision = firstRevision;
+    for (let at = partBytes; at < value.length; at += partBytes) {
+      const result = await this.#store
+        .transaction()
+        .check(key, revision)
+        .append(key, value.subarray(at, at + partBytes))
+        .commit({ signal: this.signal });
+      if (!result.ok)
+        throw new Error(`line ${line}: the key changed or expired between two appends`);
+      revision = result.revision;
     }
   }
 }

@@ -14,10 +14,10 @@ import type { Deletion } from "./printer.js";
 
 /** A node that is down delays the advice by this much. */
 const statusTimeoutMs = 1_000;
-const backupAdvice = 'export from a backup instead, with "kv export --backup FILE"';
+const backupAdvice = 'export from a backup instead, with "kv export --backup BACKUP --output FILE"';
 
-export async function getLatestRevision(root: Clerk): Promise<number> {
-  return (await getInternals(root).calls.read("revision", {})).revision;
+export async function getLatestRevision(root: Clerk, signal?: AbortSignal): Promise<number> {
+  return (await getInternals(root).calls.read("revision", {}, { signal })).revision;
 }
 
 /** Replaces the Clerk's advice, which is meant for programs. */
@@ -34,7 +34,7 @@ export async function printUndoAdvice(
   revision: number,
 ): Promise<void> {
   const { root, namespace, terminal } = context;
-  // Locks and jobs refer to leases and revisions, which an import can't bring back.
+  // An import can't bring back locks, and jobs need the further steps of the backup guide.
   if (isReserved(Buffer.concat([namespace, prefix]))) return;
   const isOverLimit = await isHistoryOverLimit(root).catch(() => false);
   const isRetained = await isInHistory(context, prefix, revision - 1).catch(() => true);
@@ -44,19 +44,22 @@ export async function printUndoAdvice(
     printError(terminal, `${warning}. After the next write, only a backup can undo it`);
   const scope = namespace.length === 0 ? [] : ["--namespace", formatNamespace(namespace)];
   const operand = escapeBytes(prefix);
+  // A pipe would not do: the import's writes can compact the revision that the export is reading.
+  const file = `deleted-${revision}.jsonl`;
   const source = [
     ...scope,
+    "--output",
+    file,
     "--revision",
     String(revision - 1),
     ...(operand.includes("\\") ? ["--escaped"] : []),
     ...(operand.startsWith("-") ? ["--"] : []),
     operand,
   ];
-  // A pipe would not do: the import's writes can compact the revision that the export is reading.
-  const file = `deleted-${revision}.jsonl`;
+  // If the export fails because the file exists, that file may be of another cluster, so the import must not run.
   terminal.writeErr(
     `To undo this while the history still holds revision ${revision - 1}, run with the same environment variables:\n` +
-      `  ${formatKvCommand(context, "export", source)} > ${file}\n` +
+      `  ${formatKvCommand(context, "export", source)} &&\n` +
       `  ${formatKvCommand(context, "import", [...scope, file])}\n`,
   );
 }

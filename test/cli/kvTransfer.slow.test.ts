@@ -1,13 +1,15 @@
 /** Tests `kv export`, `kv import` and the undoing of a delete against real nodes. */
 
-import { readdir, readFile, writeFile } from "node:fs/promises";
+import { readdir, readFile, stat, writeFile } from "node:fs/promises";
 import path from "node:path";
 import { Readable } from "node:stream";
 import { afterAll, beforeAll, beforeEach, describe, expect, it, onTestFinished, vi } from "vitest";
 import { bytes, type Clerk } from "../../clerk/index.js";
+import { cron, listSchedules, Queue } from "../../clerk/recipes/index.js";
 import { Transaction } from "../../clerk/transaction.js";
 import { command as backup } from "../../cli/backup.js";
 import { command } from "../../cli/kv.js";
+import { writeNewFile } from "../../cli/kv/newFile.js";
 import { command as restore } from "../../cli/restore.js";
 import { KiB, MiB } from "../../lib/bytes.js";
 import { addUser, startSecured } from "../support/access.js";
@@ -159,9 +161,91 @@ describe("export", () => {
     expect(hours).toEqual([2, 1, undefined, 2]);
   });
 
-  it("reads a backup of 0.1.0, whose keys resume their TTL", async () => {
+  it("takes the current version of a key with a TTL that changes meanwhile", async () => {
+    const names = ["deleted", "kept", "leased", "permanent", "replaced"];
+    for (const key of names) await clerk.put(key, "old", { ttlMs: hourMs });
+    let out = "";
+    const writeOut = async (text: string | Uint8Array): Promise<void> => {
+      if (out === "") {
+        await clerk.delete("deleted");
+        await clerk.put("leased", "new", { lease: await clerk.lease({ ttlMs: hourMs }) });
+        await clerk.put("permanent", "new");
+        await clerk.put("replaced", "new", { ttlMs: 9 * hourMs });
+      }
+      out += String(text);
+    };
+    const { err } = await kv(["export"], "", { writeOut });
+    expect(err).toMatch(/Exported 3 keys.*version of 3 keys.*Skipped 1 key with a TTL.*lease/s);
+    expect(await kv(["import", "--namespace", "copy/"], out)).toMatchObject({ code: 0 });
+    const copies = await clerk.namespace("copy/").list().toArray();
+    expect(
+      copies.map(({ key, value, ttlMs }) => [key, value, ttlMs && Math.round(ttlMs / hourMs)]),
+    ).toEqual([
+      ["kept", "old", 1],
+      ["permanent", "new", undefined],
+      ["replaced", "new", 9],
+    ]);
+  });
+
+  it("never makes an old version with an expiry permanent", async () => {
+    const lease = await clerk.lease({ ttlMs: hourMs });
+    await clerk.put("leased", "1", { lease });
+    const { revision } = await clerk.put("lostTtl", "1", { ttlMs: hourMs });
+    await clerk.put("lostTtl", "2");
+    await lease.revoke();
+    // The node remembers the IDs of 4,096 ended leases.
+    const endLease = async (): Promise<unknown> => (await clerk.lease({ ttlMs: hourMs })).revoke();
+    for (let round = 0; round < 45; round++)
+      await Promise.all(Array.from({ length: 100 }, endLease));
+    expect((await clerk.getEntry("leased", { revision }))!.lease).toBeUndefined();
+    const { out, err } = await kv(["export", "--revision", `${revision}`]);
+    expect(parseLines(out).slice(1, -1)).toEqual([
+      { key: "lostTtl", value: "1", expiresAt: "unknown" },
+    ]);
+    expect(err).toContain("Skipped 1 key with a lease");
+  });
+
+  it("creates its output file only if it succeeds", async () => {
+    await clerk.put("a", "1");
+    const directory = tempDir();
+    const file = path.join(directory, "out");
+    const backupFile = await readFile(`${fixtures}/0.2.0/cluster.backup`);
+    const truncated = await toFile(backupFile.subarray(0, -1));
+    expect((await kv(["export", "--output", file, "--backup", truncated])).code).toBe(65);
+    const signal = AbortSignal.abort();
+    expect((await kv(["export", "--output", file], "", { interrupted: () => signal })).code).toBe(
+      130,
+    );
+    expect(await readdir(directory)).toEqual([]);
+    expect(await kv(["export", "--output", file])).toMatchObject({ code: 0, out: "" });
+    expect(await readdir(directory)).toEqual(["out"]);
+    expect(await readFile(file, "utf8")).toBe((await kv(["export", "--output", "-"])).out);
+    expect((await stat(file)).mode & 0o077).toBe(0);
+  });
+
+  it("never replaces a file, even one that appears meanwhile", async () => {
+    const directory = tempDir();
+    const file = path.join(directory, "out");
+    const raced = writeNewFile(file, () => writeFile(file, "theirs"));
+    await expect(raced).rejects.toThrow("already exists");
+    const { code, err } = await kv(["export", "--output", file]);
+    expect([code, err]).toEqual([1, expect.stringContaining("already exists")]);
+    expect([await readdir(directory), await readFile(file, "utf8")]).toEqual([["out"], "theirs"]);
+  });
+
+  it("reads a backup of 0.1.0, whose keys keep their deadlines", async () => {
+    const args = ["export", "--backup", `${fixtures}/0.1.0/cluster.backup`];
+    const first = await kv(args);
+    expect(first.out).toContain("expiresAt");
+    const now = vi.spyOn(Date, "now").mockReturnValue(Date.now() + hourMs);
+    onTestFinished(() => now.mockRestore());
+    expect(await kv(args)).toEqual(first);
+  });
+
+  it("reads a backup of format 8, whose keys resume their TTL", async () => {
     const startMs = Date.now();
-    const { code, out } = await kv(["export", "--backup", `${fixtures}/0.1.0/cluster.backup`]);
+    const file = "test/system/formats/firstBackups/cluster.backup";
+    const { code, out } = await kv(["export", "--backup", file]);
     const deadlines = parseLines(out).flatMap(({ expiresAt }) => expiresAt ?? []) as string[];
     expect([code, deadlines.length > 0]).toEqual([0, true]);
     for (const deadline of deadlines) expect(Date.parse(deadline)).toBeGreaterThan(startMs);
@@ -212,6 +296,7 @@ describe("import", () => {
     ['"expiresAt" must be', line("k", "v", { expiresAt: "2030-02-30T00:00:00Z" })],
     ['duplicate key "many/7", first on line 8', line("many/7")],
     ['the value of "k" is too large', line("k", "v".repeat(5 * MiB))],
+    ['the value of "k" is too large: ', line("k", "v".repeat(16 * MiB + 1))],
     ["the key is too long", line("k".repeat(64 * KiB + 1))],
     ['".mprpc/locks/a/1" is under .mprpc/', line(".mprpc/locks/a/1")],
     ["an end line without a header", '{"end":true}'],
@@ -226,9 +311,13 @@ describe("import", () => {
 
   it.each([
     ["the input is empty", "\n"],
+    ["is UTF-16", Buffer.from(`\ufeff${line("a")}`, "utf16le")],
+    ["is UTF-16", Buffer.from(line("a"), "utf16le").swap16()],
+    ["is a JSON array", JSON.stringify([{ key: "a", value: "1" }], null, 2)],
+    ["is pretty-printed", JSON.stringify({ key: "a", value: "1" }, null, 2)],
     ["has no end line", header + line("a")],
     ["has no end line", `${header}${line("a")}${header}{"end":true}`],
-  ])("rejects incomplete input: %s", async (problem, text) => {
+  ])("rejects incomplete or foreign input: %s", async (problem, text) => {
     const { code, err } = await kv(["import"], text);
     expect([code, await clerk.count()]).toEqual([1, 0]);
     expect(err).toContain(problem);
@@ -262,6 +351,55 @@ describe("import", () => {
     const file = await toFile(line("a") + line("raced"));
     expect(await kv(["import", file, ...flags])).toMatchObject({ code });
     expect(await clerk.getMany(["a", "raced"])).toEqual([code === 0 ? "v" : undefined, "theirs"]);
+  });
+
+  it("treats an equal value as a conflict if only one copy expires", async () => {
+    const expiresAt = new Date(Date.now() + 2 * hourMs).toISOString();
+    for (const key of ["both", "gained"]) await clerk.put(key, "v", { ttlMs: hourMs });
+    await clerk.put("leased", "v", { lease: await clerk.lease({ ttlMs: hourMs }) });
+    await clerk.put("lost", "v");
+    const input =
+      line("both", "v", { expiresAt }) +
+      line("gained") +
+      line("leased") +
+      line("lost", "v", { expiresAt });
+    const { code, err } = await kv(["import"], input);
+    expect(code).toBe(1);
+    expect(err).toMatch(/line 2: "gained" exists with the same value, but expires.*and 2 more/);
+    expect((await kv(["import", "--skip-existing"], input)).out).toContain(
+      "1 unchanged, 3 skipped",
+    );
+    await kv(["import", "--overwrite"], input);
+    expect((await kv(["import"], input)).out).toContain("4 unchanged");
+  });
+
+  it("writes a value that appends have made large, as its error advises", async () => {
+    await clerk.put("t/a", "1");
+    await clerk.put("t/log", "", { ttlMs: hourMs });
+    for (const byte of [1, 2, 3, 4]) await clerk.append("t/log", Buffer.alloc(4 * MiB, byte));
+    await clerk.put("t/z", "1");
+    const file = await toFile((await kv(["export", "--namespace", "t/"])).out);
+    const args = ["import", file, "--namespace", "copy/"];
+    expect((await kv(args)).err).toMatch(/"copy\/log" is too large.* --split-large .*Nothing was/);
+    expect((await kv([...args, "--split-large"])).out).toContain("3 created");
+    const [copy, original] = await clerk.withCodec(bytes).getMany(["copy/log", "t/log"]);
+    expect(copy!.equals(original!)).toBe(true);
+    expect((await clerk.getEntry("copy/log"))!.ttlMs).toBeDefined();
+    expect((await kv([...args, "--split-large"])).out).toContain("3 unchanged");
+  });
+
+  it("never appends to the value of a racing writer", async () => {
+    const original = Transaction.prototype.commit;
+    const commit = vi.spyOn(Transaction.prototype, "commit");
+    onTestFinished(() => commit.mockRestore());
+    commit.mockImplementationOnce(async function (this: Transaction, options) {
+      const result = await original.call(this, options);
+      await clerk.put("log", "theirs");
+      return result;
+    });
+    const { code, err } = await kv(["import", "--split-large"], line("log", "v".repeat(5 * MiB)));
+    expect([code, (await clerk.get("log"))!.length]).toEqual([3, "theirs".length]);
+    expect(err).toContain('"log" may have only a part of its value');
   });
 
   it("is atomic up to one transaction, and says so if it is not", async () => {
@@ -322,9 +460,14 @@ describe("undoing a delete", () => {
     const { out, err } = await kv(["del", "--prefix", ...args]);
     expect([out, err.includes("warning")]).toEqual(["2\n", false]);
     expect(err).toMatch(/^[\n -{]*$/);
-    const pasted = await shell(err.slice(err.indexOf("\n"))).result();
-    expect(pasted.out).toContain("2 created, 0 overwritten, 0 unchanged");
+    const directory = tempDir();
+    const paste = () => shell(err.slice(err.indexOf("\n")), directory).result();
+    expect((await paste()).out).toContain("2 created, 0 overwritten, 0 unchanged");
     expect(await contents()).toEqual(before);
+    const again = await paste();
+    expect([again.out, again.err]).toEqual(["", expect.stringContaining("already exists")]);
+    const [file = ""] = await readdir(directory);
+    expect(parseLines(await readFile(path.join(directory, file), "utf8"))).toHaveLength(4);
   });
 
   it("works for a user with a role for one prefix, who can't import elsewhere", async () => {
@@ -388,6 +531,34 @@ describe("undoing a delete", () => {
     expect((await clerk.deleteRange({ prefix: "tenant/7/" })).count).toBe(2);
     await run(fromBackup);
     expect(await clerk.getMany(["tenant/7/early", "tenant/7/late"])).toEqual(["1", undefined]);
+  });
+
+  it("follows the guide to restore a tenant's jobs and schedules", async () => {
+    const guide = await readFile("docs/guides/backup.md", "utf8");
+    const [, find = "", script = ""] = /#### Jobs and.*?`(npx .*?)`.*?```sh\n(.*?)```/s.exec(
+      guide,
+    )!;
+    const tenant = clerk.namespace("tenant/7/");
+    const emails = new Queue<string>(tenant, "emails");
+    const schedule = cron(tenant, "report", "0 3 1 1 *", () => {});
+    await eventually("the schedule", async () => (await listSchedules(tenant)).length > 0);
+    await emails.enqueue("waiting");
+    await emails.enqueue("delayed", { delayMs: hourMs });
+    const lock = await tenant.lock("held");
+    const { revision } = await clerk.deleteRange({ prefix: ".mprpc/tenant/7/" });
+    await schedule.stop();
+    await lock.release();
+
+    expect((await shell(find, tempDir(), env).result()).out).toContain(`\n${revision} `);
+    const undo = script.replace(/--revision \d+/, `--revision ${revision - 1}`);
+    expect(await shell(undo, tempDir(), env).exitCode).toBe(0);
+    expect(await emails.counts()).toMatchObject({ waiting: 1, delayed: 1 });
+    expect(await listSchedules(tenant)).toMatchObject([{ name: "report" }]);
+    expect(await tenant.reserved("locks/").count()).toBe(0);
+    const done: string[] = [];
+    const worker = emails.work((job) => void done.push(job.message));
+    await eventually("the restored job", async () => done.includes("waiting"));
+    await worker.stop();
   });
 
   it.each([
