@@ -47,7 +47,7 @@ export const replicated = {
   maxKeyBytes: 4 * MiB,
 } as const;
 
-/** The default age limit of the history, which is also how far back Kubernetes expects it to reach. */
+/** The history's age limit if only a size is set, and the age beyond which revisions count as old. Kubernetes expects this much. */
 export const defaultHistoryMs = 300_000;
 /** Stands for no age limit in `SetRetention`, in the log and in snapshots, where 0 means "unchanged". */
 export const unlimitedHistoryMs = Number.MAX_SAFE_INTEGER;

@@ -137,7 +137,7 @@ export const requestMutants: readonly Mutant[] = [
     breaks: "a large read fails when its revision is evicted",
     layer,
     file: "kvserver/requests/localReads.ts",
-    from: "const unpin = data.pin(oldest);",
+    from: "const unpin = data.pin(oldest, true);",
     to: "const unpin = (): void => {};",
   },
   {

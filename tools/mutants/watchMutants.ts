@@ -8,7 +8,7 @@ export const watchMutants: readonly Mutant[] = [
     breaks: "a watch from a past revision skips that revision",
     layer,
     file: "kvserver/watch/watchHub.ts",
-    from: "from === 0 ? data.revision : from - 1",
+    from: "from === 0 ? data.revision : Math.max(1, from - 1)",
     to: "from === 0 ? data.revision : Math.min(from, data.revision)",
   },
   {
