@@ -1,8 +1,8 @@
 /** Client of the `Access` service, used by the commands that manage users and roles. */
 
 import { getInternals, listNodes } from "../clerk/clerk.js";
-import { callMethod } from "../clerk/clusterMembers.js";
-import { assertLoopback } from "../clerk/login.js";
+import { callMethod } from "../clerk/connection/clusterMembers.js";
+import { assertLoopback } from "../clerk/connection/login.js";
 import { AccessMethods, type mprpc } from "../proto/index.js";
 import type { Terminal } from "./commandLine.js";
 import {

@@ -1,8 +1,8 @@
 /** `mprpc-raft migrate`: migrates and verifies the data of a C++ cluster. */
 
 import { readFile } from "node:fs/promises";
-import { bytes } from "../clerk/codecs.js";
 import { Clerk } from "../clerk/index.js";
+import { bytes } from "../clerk/values/codecs.js";
 import { findNodeDirectory, inspect } from "../cluster/backup/inspectDirectory.js";
 import { replayLog } from "../kvserver/backup/kvFormat.js";
 import { decodeBoostOp } from "../kvserver/state/cpp/boostOp.js";

@@ -1,6 +1,6 @@
 /** Parses `--namespace`, for all commands that have it. */
 
-import { lacksSeparator } from "../clerk/clerkError.js";
+import { lacksSeparator } from "../clerk/checks.js";
 import { toHex } from "../lib/bytes.js";
 import { quoteArgument, UsageError } from "./commandLine.js";
 import { parseBytes, quoted, type Notation } from "./kv/notation.js";

@@ -1,7 +1,7 @@
 import { describeOutage } from "../clerk/calls/outcome.js";
 import { Clerk, getInternals, type ClerkSettings } from "../clerk/clerk.js";
 import type { ClerkError } from "../clerk/clerkError.js";
-import type { MemberList } from "../clerk/memberList.js";
+import type { MemberList } from "../clerk/connection/memberList.js";
 import type { Logger } from "../lib/logger.js";
 import { ClusterLink } from "./clusterLink.js";
 import type { NetworkOptions } from "./options.js";

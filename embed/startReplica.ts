@@ -1,5 +1,5 @@
-import type { ValueCodec } from "../clerk/codecs.js";
 import { maxFlushMs } from "../clerk/options.js";
+import type { ValueCodec } from "../clerk/values/codecs.js";
 import type { nodeTables, SettingsOf } from "../cluster/settings.js";
 import { ConfigError } from "../lib/configError.js";
 import { keepProcessAlive, realEnvironment, settleWithin } from "../lib/environment.js";

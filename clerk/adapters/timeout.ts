@@ -1,4 +1,4 @@
-import { checkInteger } from "../clerkError.js";
+import { checkInteger } from "../checks.js";
 
 /** Long enough for the election timeout after a leader has hung (up to 2 s), the election, and a retry. */
 const defaultTimeoutMs = 4_000;

@@ -8,7 +8,7 @@ import {
   type AttemptFailure,
   type NodeCalls,
   type NodeReply,
-} from "../serverNode.js";
+} from "../connection/serverNode.js";
 
 /** The deadline and cancellation of one Clerk call. */
 export interface CallOptions {

@@ -1,6 +1,6 @@
 import type { LinkedList } from "../../lib/linkedList.js";
 import { maxSilentOutageMs } from "../../lib/warnings.js";
-import type { ClusterView } from "../clusterView.js";
+import type { ClusterView } from "../connection/clusterView.js";
 import type { Call } from "./call.js";
 import { describeOutage } from "./outcome.js";
 

@@ -2,7 +2,7 @@ import { captureContext } from "../../lib/background.js";
 import { OperationKind, type KvReply, type Txn, type WriteRequest } from "../../proto/keyValue.js";
 import type { Init } from "../../proto/keyValueCodecs.js";
 import { none } from "../../proto/keyValueParts.js";
-import type { Attempt, AttemptDone, NodeCalls } from "../serverNode.js";
+import type { Attempt, AttemptDone, NodeCalls } from "../connection/serverNode.js";
 import type { Call, Failure, Request } from "./call.js";
 import { countBytes, findSoleKey } from "./pendingKeys.js";
 import type { AttemptOptions } from "./retry.js";

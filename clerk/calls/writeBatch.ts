@@ -4,7 +4,7 @@ import { writeMethod } from "../../proto/keyValueCodecs.js";
 import { none } from "../../proto/keyValueParts.js";
 import { replicated } from "../../proto/limits.js";
 import { traceCallers } from "../../rpc/tracing.js";
-import type { Attempt, AttemptDone, NodeCalls } from "../serverNode.js";
+import type { Attempt, AttemptDone, NodeCalls } from "../connection/serverNode.js";
 import { Call, Failure, type Request } from "./call.js";
 import { isKnownOutcome, toFailure } from "./outcome.js";
 import type { AttemptOptions, RetryLoop } from "./retry.js";

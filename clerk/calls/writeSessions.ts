@@ -1,7 +1,7 @@
 import type { ClerkEnvironment } from "../../lib/environment.js";
-import type { ClusterView } from "../clusterView.js";
+import type { ClusterView } from "../connection/clusterView.js";
+import type { Attempt, AttemptDone, NodeCalls, NodeReply } from "../connection/serverNode.js";
 import { v1ClientId } from "../cpp/v1Stub.js";
-import type { Attempt, AttemptDone, NodeCalls, NodeReply } from "../serverNode.js";
 import type { Request } from "./call.js";
 
 const sessionIdBytes = 16;

@@ -17,7 +17,6 @@ import type { Init } from "../../proto/keyValueCodecs.js";
 import { noEntry, none } from "../../proto/keyValueParts.js";
 import { writes } from "../../proto/operations.js";
 import { RpcError, RpcStatus } from "../../rpc/status.js";
-import { clerkLimits } from "../options.js";
 import {
   unsent,
   type Attempt,
@@ -26,7 +25,8 @@ import {
   type NodeCalls,
   type ServerNode,
   type ServerReply,
-} from "../serverNode.js";
+} from "../connection/serverNode.js";
+import { clerkLimits } from "../options.js";
 
 /** The largest key and value that fit in a request to a C++ node. */
 const maxBytes = 60_000 - clerkLimits.requestOverheadBytes;

@@ -13,10 +13,10 @@ export {
   type JobState,
   type JobStatus,
   type QueueCounts,
-} from "./queue.js";
-export type { JobInfo } from "./queueKeys.js";
-export { UnrecoverableError } from "./queueFate.js";
-export type { Job, WorkOptions } from "./queueWorker.js";
+} from "./queue/queue.js";
+export type { JobInfo } from "./queue/keys.js";
+export { UnrecoverableError } from "./queue/fate.js";
+export type { Job, WorkOptions } from "./queue/worker.js";
 export { register } from "./register.js";
 export type {
   AnyAttempt,

@@ -2,7 +2,7 @@ import { once } from "node:events";
 import { hostname } from "node:os";
 import { anyAborted } from "../../lib/abortListeners.js";
 import { maxTimerMs } from "../../lib/environment.js";
-import { checkInteger } from "../clerkError.js";
+import { checkInteger } from "../checks.js";
 import type { Leadership } from "../index.js";
 import {
   checkFunction,

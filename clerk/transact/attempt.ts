@@ -2,10 +2,11 @@ import { noBytes, toLatin1 } from "../../lib/bytes.js";
 import { quoteKey } from "../../lib/escape.js";
 import { areOverlapping, type Range } from "../../proto/keyValue.js";
 import type { UpdateOptions } from "../calls/updates.js";
-import { checkOptions, invalidArgument } from "../clerkError.js";
-import type { DefaultOut } from "../codecs.js";
-import { JsonEdit } from "../jsonEdit.js";
+import { checkOptions } from "../checks.js";
+import { invalidArgument } from "../clerkError.js";
 import { putSettingNames, type PutSettings, type Transaction } from "../transaction.js";
+import type { DefaultOut } from "../values/codecs.js";
+import { JsonEdit } from "../values/jsonEdit.js";
 import type { Key, KeyRange, KeyValue } from "../view.js";
 import type { ReadSet } from "./readSet.js";
 

@@ -1,7 +1,7 @@
 /** Finds deletes in the history, and explains how to undo them. */
 
+import { lacksSeparator } from "../../clerk/checks.js";
 import { getInternals, type Clerk } from "../../clerk/clerk.js";
-import { lacksSeparator } from "../../clerk/clerkError.js";
 import { Changes } from "../../clerk/watch/changes.js";
 import { toHex } from "../../lib/bytes.js";
 import { getErrorCode } from "../../lib/errors.js";

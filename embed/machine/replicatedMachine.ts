@@ -1,10 +1,6 @@
-import {
-  ClerkError,
-  describeBusyLoop,
-  invalidArgument,
-  type ClerkErrorCode,
-} from "../../clerk/clerkError.js";
-import { json, type ValueCodec } from "../../clerk/codecs.js";
+import { describeBusyLoop } from "../../clerk/calls/outcome.js";
+import { ClerkError, invalidArgument, type ClerkErrorCode } from "../../clerk/clerkError.js";
+import { json, type ValueCodec } from "../../clerk/values/codecs.js";
 import { listenToAbort, stopListeningToAbort } from "../../lib/abortListeners.js";
 import { backoffMs } from "../../lib/backoff.js";
 import { formatBytes, MiB, KiB } from "../../lib/bytes.js";

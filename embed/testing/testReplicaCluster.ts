@@ -1,5 +1,5 @@
 import { MessageChannel } from "node:worker_threads";
-import type { ValueCodec } from "../../clerk/codecs.js";
+import type { ValueCodec } from "../../clerk/values/codecs.js";
 import { ClusterNode } from "../../cluster/node/clusterNode.js";
 import type { NodeSettings } from "../../cluster/settings.js";
 import type { MprpcChannel } from "../../rpc/mprpcChannel.js";

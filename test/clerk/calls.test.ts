@@ -1,6 +1,6 @@
 import { describe, expect, it, vi } from "vitest";
 import { Clerk } from "../../clerk/clerk.js";
-import { bytes as binary } from "../../clerk/codecs.js";
+import { bytes as binary } from "../../clerk/values/codecs.js";
 import { writes } from "../../proto/operations.js";
 import { RpcStatus } from "../../rpc/status.js";
 import { replyAsLeader } from "../support/fakeNode.js";

@@ -1,7 +1,7 @@
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from "vitest";
+import type { Attempt, ServerNode } from "../../clerk/connection/serverNode.js";
 import { type Clerk, type Namespace } from "../../clerk/index.js";
 import { RaftServerRpcUtil } from "../../clerk/raftServerRpcUtil.js";
-import type { Attempt, ServerNode } from "../../clerk/serverNode.js";
 import { startTestCluster, type TestCluster } from "../../embed/testing/index.js";
 import { Outcome } from "../../proto/keyValue.js";
 import { MprpcChannel } from "../../rpc/index.js";

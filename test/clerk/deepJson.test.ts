@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { json, lenientJson } from "../../clerk/codecs.js";
+import { json, lenientJson } from "../../clerk/values/codecs.js";
 
 /** `toJSON` keeps `JSON.stringify` recursive in the versions of V8 that can serialize plain data without a stack. */
 function nest(levels: number): unknown {

@@ -1,7 +1,7 @@
 import * as fc from "fast-check";
 import { expect, it } from "vitest";
 import { ClerkError } from "../../clerk/clerkError.js";
-import type { ProtocolVersion } from "../../clerk/serverNode.js";
+import type { ProtocolVersion } from "../../clerk/connection/serverNode.js";
 import { getSampleSize } from "../support/thorough.js";
 import { FakeCluster, type Faults } from "./fakeCluster.js";
 

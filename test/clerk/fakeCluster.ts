@@ -1,6 +1,6 @@
+import type { Attempt, AttemptDone, AttemptFailure } from "../../clerk/connection/serverNode.js";
+import { notLeader } from "../../clerk/connection/serverNode.js";
 import { Clerk, type ClerkSettings } from "../../clerk/index.js";
-import type { Attempt, AttemptDone, AttemptFailure } from "../../clerk/serverNode.js";
-import { notLeader } from "../../clerk/serverNode.js";
 import { mprpc } from "../../proto/index.js";
 import { watchRequestCodec } from "../../proto/keyValueCodecs.js";
 import { toStatus, type ServerStatus } from "../../proto/nodeStatus.js";

@@ -3,8 +3,8 @@
 import { once } from "node:events";
 import { createServer, type AddressInfo, type Socket } from "node:net";
 import { describe, expect, it } from "vitest";
+import { maxSurveyMs } from "../../clerk/connection/rivals.js";
 import { Clerk, type ClerkSettings } from "../../clerk/index.js";
-import { maxSurveyMs } from "../../clerk/rivals.js";
 import { createClusterId } from "../../lib/clusterId.js";
 import { realEnvironment } from "../../lib/environment.js";
 import { ClusterDescriptor } from "../../proto/index.js";

@@ -1,6 +1,6 @@
 import { describe, expect, it } from "vitest";
-import { bytes } from "../../clerk/codecs.js";
 import { Clerk } from "../../clerk/index.js";
+import { bytes } from "../../clerk/values/codecs.js";
 import { closeAfterTest } from "../support/fixtures.js";
 import { serveModel } from "../support/kvServices.js";
 import { StoreModel } from "../support/storeModel.js";

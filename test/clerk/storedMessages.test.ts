@@ -2,9 +2,9 @@
 
 import { beforeAll, expect, test, vi } from "vitest";
 import { z } from "zod";
-import { lenientJson } from "../../clerk/codecs.js";
 import { json } from "../../clerk/index.js";
 import { Queue } from "../../clerk/recipes/index.js";
+import { lenientJson } from "../../clerk/values/codecs.js";
 import { Protos, type AnyMessage, type MessageClass } from "../rpc/gen/support.js";
 import { withStore } from "./fakeCluster.js";
 
@@ -43,7 +43,7 @@ test.each<[string, () => unknown]>([
 
 test("another copy of the package rejects it too", async () => {
   vi.resetModules();
-  const copy = await import("../../clerk/codecs.js");
+  const copy = await import("../../clerk/values/codecs.js");
   expect(copy.json).not.toBe(json);
   expect(() => copy.json().encode(order)).toThrow("protobuf message");
 });

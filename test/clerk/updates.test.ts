@@ -1,7 +1,7 @@
 import { getEventListeners } from "node:events";
 import { describe, expect, it } from "vitest";
-import { bytes } from "../../clerk/codecs.js";
 import type { ClerkError } from "../../clerk/index.js";
+import { bytes } from "../../clerk/values/codecs.js";
 import { RpcStatus } from "../../rpc/status.js";
 import { FakeCluster, withStore, type StoreHarness } from "./fakeCluster.js";
 import { getFailure } from "./harness.js";

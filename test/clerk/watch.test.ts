@@ -1,7 +1,7 @@
 import { describe, expect, expectTypeOf, it } from "vitest";
-import { minMemberRefreshMs } from "../../clerk/clusterView.js";
+import { minMemberRefreshMs } from "../../clerk/connection/clusterView.js";
+import type { WatchStream } from "../../clerk/connection/serverNode.js";
 import type { ChangeEvent, Clerk, Watch, WatchEvent, WatchOptions } from "../../clerk/index.js";
-import type { WatchStream } from "../../clerk/serverNode.js";
 import { watchSilenceMs } from "../../clerk/watch/changes.js";
 import type { WatchReply, WatchRequest } from "../../proto/keyValue.js";
 import type { Init } from "../../proto/keyValueCodecs.js";

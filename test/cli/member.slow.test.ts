@@ -1,5 +1,5 @@
 import { describe, expect, it } from "vitest";
-import { readMembers, type MemberList } from "../../clerk/memberList.js";
+import { readMembers, type MemberList } from "../../clerk/connection/memberList.js";
 import { memberCommand } from "../../cli/member.js";
 import { ClusterMethods } from "../../proto/index.js";
 import { RpcStatus } from "../../rpc/status.js";

@@ -4,7 +4,7 @@ import { RateLimitStore } from "../../clerk/adapters/expressRateLimit.js";
 import { ClerkStore } from "../../clerk/adapters/expressSession.js";
 import { KeyvClerk } from "../../clerk/adapters/keyv.js";
 import type { Transaction } from "../../clerk/index.js";
-import { Queue } from "../../clerk/recipes/queue.js";
+import { Queue } from "../../clerk/recipes/queue/queue.js";
 import { commands } from "../../cli/commands.js";
 import { Metadata, MprpcController } from "../../rpc/index.js";
 import { tempDir } from "../support/tempDir.js";

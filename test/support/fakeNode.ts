@@ -9,7 +9,7 @@ import type {
   ServerReply,
   WatchStream,
   NodeReply,
-} from "../../clerk/serverNode.js";
+} from "../../clerk/connection/serverNode.js";
 import { noBytes } from "../../lib/bytes.js";
 import {
   OperationKind,

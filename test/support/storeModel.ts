@@ -1,4 +1,4 @@
-import type { PutAppendRequest } from "../../clerk/serverNode.js";
+import type { PutAppendRequest } from "../../clerk/connection/serverNode.js";
 import { checkBatch, checkWrite } from "../../kvserver/requests/validation.js";
 import { KvStateMachine } from "../../kvserver/state/kvStateMachine.js";
 import { canWrite, hasResults } from "../../kvserver/state/log/operationRules.js";

@@ -1,4 +1,4 @@
-import type { WatchStream } from "../../clerk/serverNode.js";
+import type { WatchStream } from "../../clerk/connection/serverNode.js";
 import type { Version } from "../../kvserver/mvcc/versionedStore.js";
 import { equalBytes, noBytes } from "../../lib/bytes.js";
 import { Outcome, type KvEntry, type WatchReply, type WatchRequest } from "../../proto/keyValue.js";

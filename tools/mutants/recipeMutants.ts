@@ -1,9 +1,9 @@
 import type { Mutant } from "./mutant.js";
 
 const layer = "recipes";
-const worker = "clerk/recipes/queueWorker.ts";
-const claim = "clerk/recipes/queueClaim.ts";
-const fate = "clerk/recipes/queueFate.ts";
+const worker = "clerk/recipes/queue/worker.ts";
+const claim = "clerk/recipes/queue/claim.ts";
+const fate = "clerk/recipes/queue/fate.ts";
 const cron = "clerk/recipes/cron.ts";
 
 /** The guarantees of queues and cron jobs. */
@@ -180,7 +180,7 @@ export const recipeMutants: readonly Mutant[] = [
     name: "job ID not deduplicated",
     breaks: "a duplicate overwrites the message of a job",
     layer,
-    file: "clerk/recipes/queue.ts",
+    file: "clerk/recipes/queue/queue.ts",
     from: "if (options.id === undefined) add",
     to: "if (true) add",
   },
@@ -188,7 +188,7 @@ export const recipeMutants: readonly Mutant[] = [
     name: "busy worker's watch not resumed",
     breaks: "workers that have drained a backlog miss new jobs",
     layer: "jobs",
-    file: "clerk/recipes/queueBacklog.ts",
+    file: "clerk/recipes/queue/backlog.ts",
     from: "resume(revision + 1);",
     to: "",
   },
@@ -196,7 +196,7 @@ export const recipeMutants: readonly Mutant[] = [
     name: "share never passes on",
     breaks: "the share of a stalled worker waits behind later jobs",
     layer: "jobs",
-    file: "clerk/recipes/queueShare.ts",
+    file: "clerk/recipes/queue/share.ts",
     from: "hash(position) + shift",
     to: "hash(position)",
   },
@@ -204,7 +204,7 @@ export const recipeMutants: readonly Mutant[] = [
     name: "job record left behind",
     breaks: "finished jobs fill the store",
     layer,
-    file: "clerk/recipes/queueKeys.ts",
+    file: "clerk/recipes/queue/keys.ts",
     from: "steps.delete(message).delete(record)",
     to: "steps.delete(message)",
   },
@@ -212,10 +212,10 @@ export const recipeMutants: readonly Mutant[] = [
     name: "active job canceled",
     breaks: "a running job is reported as canceled",
     layer,
-    file: "clerk/recipes/queue.ts",
+    file: "clerk/recipes/queue/queue.ts",
     from: "indexed === undefined || claim !== undefined",
     to: "indexed === undefined",
-    also: [{ file: "clerk/recipes/queue.ts", from: ".check(job.keys.claim, null)", to: "" }],
+    also: [{ file: "clerk/recipes/queue/queue.ts", from: ".check(job.keys.claim, null)", to: "" }],
   },
   {
     name: "tick claim not stored",
@@ -277,7 +277,7 @@ export const recipeMutants: readonly Mutant[] = [
     name: "timed-out run keeps its slot",
     breaks: "a handler that never settles stops its worker",
     layer,
-    file: "clerk/recipes/queueWorker.ts",
+    file: "clerk/recipes/queue/worker.ts",
     from: "this.#slots.size < concurrency",
     to: "Math.max(this.#slots.size, this.#runs.size) < concurrency",
   },
@@ -285,7 +285,7 @@ export const recipeMutants: readonly Mutant[] = [
     name: "stop counted as a loss",
     breaks: "two deployments make a long job a dead letter",
     layer: "jobs",
-    file: "clerk/recipes/queueWorker.ts",
+    file: "clerk/recipes/queue/worker.ts",
     from: "task.signal.aborted || getCause",
     to: "getCause",
   },
@@ -293,7 +293,7 @@ export const recipeMutants: readonly Mutant[] = [
     name: "counting a loss drops the mark",
     breaks: "a job's second crash is not counted",
     layer,
-    file: "clerk/recipes/queueClaim.ts",
+    file: "clerk/recipes/queue/claim.ts",
     from: "steps.put(this.#keys.started, toHex(this.lease.id))",
     to: "steps.delete(this.#keys.started)",
   },

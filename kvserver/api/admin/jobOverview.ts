@@ -15,7 +15,7 @@ import {
   prefixes,
   queuesPrefix,
   type JobRecord,
-} from "../../../clerk/recipes/queueKeys.js";
+} from "../../../clerk/recipes/queue/keys.js";
 import { KiB, toLatin1 } from "../../../lib/bytes.js";
 import { escapeControls } from "../../../lib/escape.js";
 import { yieldToEventLoop } from "../../../lib/timers.js";

@@ -1,5 +1,5 @@
 import { isQueueKey } from "../../../clerk/locks/waitQueue.js";
-import { prefixes, queuesPrefix } from "../../../clerk/recipes/queueKeys.js";
+import { prefixes, queuesPrefix } from "../../../clerk/recipes/queue/keys.js";
 import { toPromise } from "../../../cluster/requestError.js";
 import { toHex, toLatin1 } from "../../../lib/bytes.js";
 import { prefixRange, reservedRange, SortBy, type Range } from "../../../proto/keyValue.js";

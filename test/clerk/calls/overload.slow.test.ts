@@ -2,7 +2,7 @@
 
 import { describe, expect, onTestFinished, test, vi } from "vitest";
 import type { Clerk, ClerkError, ClerkSettings } from "../../../clerk/index.js";
-import { Queue } from "../../../clerk/recipes/queue.js";
+import { Queue } from "../../../clerk/recipes/queue/queue.js";
 import { FakeCluster } from "../fakeCluster.js";
 
 /** By default, the Clerk can make 100 writes a second: 10 in each round trip of 100 ms. */

@@ -4,7 +4,7 @@ import {
   UnrecoverableError,
   type Fate,
   type RunReport,
-} from "../../../clerk/recipes/queueFate.js";
+} from "../../../clerk/recipes/queue/fate.js";
 
 const outcomes = {
   returns: { status: "returned" },

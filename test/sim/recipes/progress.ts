@@ -1,6 +1,6 @@
 /** The rule of progress: in a healthy cluster, an instance that could start a job or a tick does so soon. */
 
-import { getId, isDelayed, parsePosition, prefixes } from "../../../clerk/recipes/queueKeys.js";
+import { getId, isDelayed, parsePosition, prefixes } from "../../../clerk/recipes/queue/keys.js";
 import type { AppProcess } from "./appProcess.js";
 import { patiently, slackMs, type RecipeContext } from "./context.js";
 import type { LeaderWork } from "./leaderWork.js";

@@ -1,9 +1,9 @@
 import { Clerk, type ClerkSettings } from "../../../clerk/clerk.js";
 import { ClerkError } from "../../../clerk/clerkError.js";
-import { bytes as binary } from "../../../clerk/codecs.js";
+import type { ServerNode, ServerReply } from "../../../clerk/connection/serverNode.js";
 import { clerkDefaults, clerkLimits } from "../../../clerk/options.js";
 import { RaftServerRpcUtil, type ServerChannel } from "../../../clerk/raftServerRpcUtil.js";
-import type { ServerNode, ServerReply } from "../../../clerk/serverNode.js";
+import { bytes as binary } from "../../../clerk/values/codecs.js";
 import { FallbackChannel } from "../../../embed/fallbackChannel.js";
 import { localAddress } from "../../../embed/localClerk.js";
 import { UserPrincipal } from "../../../kvserver/state/users/clients.js";

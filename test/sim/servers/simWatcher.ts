@@ -1,6 +1,6 @@
 import { ClerkError } from "../../../clerk/clerkError.js";
-import { bytes } from "../../../clerk/codecs.js";
 import type { Clerk, WatchEvent } from "../../../clerk/index.js";
+import { bytes } from "../../../clerk/values/codecs.js";
 import { prefixRange, reservedPrefix } from "../../../proto/keyValue.js";
 import type { ChangeLog } from "../../support/linearizability/revisions/changeLog.js";
 import { checkWatcher } from "../../support/linearizability/revisions/watchers.js";

@@ -1,4 +1,4 @@
-import type { ServerReply } from "../../../clerk/serverNode.js";
+import type { ServerReply } from "../../../clerk/connection/serverNode.js";
 import { Err, readErr } from "../../../proto/err.js";
 import type { mprpc } from "../../../proto/index.js";
 import { Outcome, type KvReply, type ReadRequest } from "../../../proto/keyValue.js";

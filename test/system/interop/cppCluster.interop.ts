@@ -1,6 +1,6 @@
 import { afterAll, afterEach, beforeEach, describe, expect, it } from "vitest";
-import { bytes as binary } from "../../../clerk/codecs.js";
 import type { Clerk, ClerkSettings } from "../../../clerk/index.js";
+import { bytes as binary } from "../../../clerk/values/codecs.js";
 import { BackgroundLoad } from "../../support/backgroundLoad.js";
 import { runClerkProgram } from "../../support/clerkProgram.js";
 import { waitTimeoutMs } from "../../support/eventually.js";

@@ -1,7 +1,7 @@
 import { readFile, writeFile } from "node:fs/promises";
 import { expect, test } from "vitest";
+import { readMembers } from "../../../clerk/connection/memberList.js";
 import type { Clerk } from "../../../clerk/index.js";
-import { readMembers } from "../../../clerk/memberList.js";
 import { command as call } from "../../../cli/call.js";
 import { createClientTlsOptions } from "../../../rpc/tls/tlsDirectory.js";
 import { BackgroundLoad } from "../../support/backgroundLoad.js";

@@ -1,5 +1,5 @@
-import { bytes } from "../../../clerk/codecs.js";
 import { ClerkError, type Clerk } from "../../../clerk/index.js";
+import { bytes } from "../../../clerk/values/codecs.js";
 import { BackgroundLoad } from "../../support/backgroundLoad.js";
 import { callPauseMs, eventually } from "../../support/eventually.js";
 import {

@@ -8,7 +8,7 @@ import {
   getRanges,
   parsePosition,
   prefixes,
-} from "../../../../clerk/recipes/queueKeys.js";
+} from "../../../../clerk/recipes/queue/keys.js";
 import { command as doctor } from "../../../../cli/doctor.js";
 import { command as queueCommand } from "../../../../cli/queue.js";
 import type { JobOverview } from "../../../../kvserver/api/admin/storeApiTypes.js";

@@ -1,8 +1,8 @@
 /** Decides what becomes of a job after a run. */
 
-import { isError, matchAcrossCopies } from "../../lib/errors.js";
-import type { JobRecord } from "./queueKeys.js";
-import type { RunOutcome } from "./run.js";
+import { isError, matchAcrossCopies } from "../../../lib/errors.js";
+import type { RunOutcome } from "../run.js";
+import type { JobRecord } from "./keys.js";
 
 /** A handler throws this to make its job a dead letter without further attempts. */
 export class UnrecoverableError extends Error {

@@ -16,8 +16,8 @@ import {
   parsePosition,
   prefixes,
   type QueueStore,
-} from "./queueKeys.js";
-import { mergeLanes, Share } from "./queueShare.js";
+} from "./keys.js";
+import { mergeLanes, Share } from "./share.js";
 
 /** How many unclaimed positions of a lane are kept in memory. */
 const maxLoadedJobs = 512;

@@ -22,7 +22,7 @@
  */
 
 import { randomBytes } from "node:crypto";
-import type { KeyValue, Namespace, Transaction } from "../index.js";
+import type { KeyValue, Namespace, Transaction } from "../../index.js";
 
 export const queuesPrefix = "queues/";
 export const prefixes = {

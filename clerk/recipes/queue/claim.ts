@@ -7,9 +7,10 @@
  *   a later job with the same ID has a new one. At most one acknowledgment can therefore succeed.
  */
 
-import { toHex } from "../../lib/bytes.js";
-import { getErrorCode } from "../../lib/errors.js";
-import type { KeyValue, Lease, Transaction } from "../index.js";
+import { toHex } from "../../../lib/bytes.js";
+import { getErrorCode } from "../../../lib/errors.js";
+import type { KeyValue, Lease, Transaction } from "../../index.js";
+import type { AnyTransaction } from "../task.js";
 import {
   erase,
   getKeys,
@@ -19,8 +20,7 @@ import {
   type JobRecord,
   type QueueSteps,
   type QueueStore,
-} from "./queueKeys.js";
-import type { AnyTransaction } from "./task.js";
+} from "./keys.js";
 
 const noTimeout = { timeoutMs: Infinity };
 

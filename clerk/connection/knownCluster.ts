@@ -1,7 +1,7 @@
-import { haveSameLineage } from "../lib/clusterId.js";
-import type { Problem } from "../proto/problem.js";
-import type { ManagedConnection } from "../rpc/authentication.js";
-import { getCertificateNodeIds } from "../rpc/tls/tlsDirectory.js";
+import { haveSameLineage } from "../../lib/clusterId.js";
+import type { Problem } from "../../proto/problem.js";
+import type { ManagedConnection } from "../../rpc/authentication.js";
+import { getCertificateNodeIds } from "../../rpc/tls/tlsDirectory.js";
 import type { Endpoint } from "./endpoint.js";
 import type { MemberList } from "./memberList.js";
 

@@ -1,4 +1,4 @@
-import { mprpc } from "../proto/index.js";
+import { mprpc } from "../../proto/index.js";
 
 /** One node in a `MemberList`. */
 export interface ClusterMember {

@@ -1,4 +1,4 @@
-import { queueMicrotask } from "../lib/timers.js";
+import { queueMicrotask } from "../../lib/timers.js";
 import type {
   KeepAliveReply,
   KeepAliveRequest,
@@ -10,12 +10,12 @@ import type {
   WriteBatchReply,
   WriteBatchRequest,
   WriteRequest,
-} from "../proto/keyValue.js";
-import type { Init } from "../proto/keyValueCodecs.js";
-import type { ServerStatus } from "../proto/nodeStatus.js";
-import type { RpcChannel } from "../rpc/index.js";
-import type { MethodDescriptor } from "../rpc/service.js";
-import { RpcStatus } from "../rpc/status.js";
+} from "../../proto/keyValue.js";
+import type { Init } from "../../proto/keyValueCodecs.js";
+import type { ServerStatus } from "../../proto/nodeStatus.js";
+import type { RpcChannel } from "../../rpc/index.js";
+import type { MethodDescriptor } from "../../rpc/service.js";
+import { RpcStatus } from "../../rpc/status.js";
 
 /** A node's protocol version; 0 until the first reply on each connection. */
 export type ProtocolVersion = 0 | 1 | 2;

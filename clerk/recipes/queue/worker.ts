@@ -1,21 +1,11 @@
-import { anyAborted } from "../../lib/abortListeners.js";
-import { sleep, yieldToEventLoop } from "../../lib/timers.js";
-import { summarize } from "../../lib/warnings.js";
-import { checkInteger, invalidArgument, processStalled, renewalsFailed } from "../clerkError.js";
-import type { CallOptions, Lease, Transaction, TransactionResult } from "../index.js";
-import { Backlog, postponeMs } from "./queueBacklog.js";
-import { Claim, isFull, unlessFull, unmark } from "./queueClaim.js";
-import { decideFate, isExhausted } from "./queueFate.js";
-import {
-  createPosition,
-  describeJob,
-  getId,
-  prefixes,
-  type JobInfo,
-  type JobRecord,
-  type QueueStore,
-} from "./queueKeys.js";
-import { defaultRunTimeoutMs, startRun, type Run } from "./run.js";
+import { anyAborted } from "../../../lib/abortListeners.js";
+import { sleep, yieldToEventLoop } from "../../../lib/timers.js";
+import { summarize } from "../../../lib/warnings.js";
+import { checkInteger } from "../../checks.js";
+import { invalidArgument } from "../../clerkError.js";
+import type { CallOptions, Lease, Transaction, TransactionResult } from "../../index.js";
+import { processStalled, renewalsFailed } from "../../locks/expiryCauses.js";
+import { defaultRunTimeoutMs, startRun, type Run } from "../run.js";
 import {
   callSafely,
   checkFunction,
@@ -24,7 +14,19 @@ import {
   type AnyNamespace,
   type LeasedTaskOptions,
   type Task,
-} from "./task.js";
+} from "../task.js";
+import { Backlog, postponeMs } from "./backlog.js";
+import { Claim, isFull, unlessFull, unmark } from "./claim.js";
+import { decideFate, isExhausted } from "./fate.js";
+import {
+  createPosition,
+  describeJob,
+  getId,
+  prefixes,
+  type JobInfo,
+  type JobRecord,
+  type QueueStore,
+} from "./keys.js";
 
 /** Options of `Queue.work`. */
 export interface WorkOptions extends LeasedTaskOptions {

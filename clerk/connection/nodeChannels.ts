@@ -1,7 +1,7 @@
-import type { MprpcController } from "../rpc/mprpcController.js";
-import type { MethodDescriptor, RpcChannel, StreamFlow, StreamSink } from "../rpc/service.js";
-import { traceOwnChannel } from "../rpc/tracing.js";
-import type { ServerChannel } from "./raftServerRpcUtil.js";
+import type { MprpcController } from "../../rpc/mprpcController.js";
+import type { MethodDescriptor, RpcChannel, StreamFlow, StreamSink } from "../../rpc/service.js";
+import { traceOwnChannel } from "../../rpc/tracing.js";
+import type { ServerChannel } from "../raftServerRpcUtil.js";
 
 type NodeChannel = ServerChannel & RpcChannel;
 

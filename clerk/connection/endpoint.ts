@@ -1,13 +1,13 @@
-import { formatAddress } from "../lib/address.js";
-import { noBytes } from "../lib/bytes.js";
-import type { ClerkEnvironment, Timer } from "../lib/environment.js";
-import { LinkedList } from "../lib/linkedList.js";
-import { Outcome } from "../proto/keyValue.js";
-import { maxTransferMs } from "../rpc/options.js";
-import { RpcStatus } from "../rpc/status.js";
-import type { Call } from "./calls/call.js";
-import { V1Stub } from "./cpp/v1Stub.js";
-import type { ClerkOptions } from "./options.js";
+import { formatAddress } from "../../lib/address.js";
+import { noBytes } from "../../lib/bytes.js";
+import type { ClerkEnvironment, Timer } from "../../lib/environment.js";
+import { LinkedList } from "../../lib/linkedList.js";
+import { Outcome } from "../../proto/keyValue.js";
+import { maxTransferMs } from "../../rpc/options.js";
+import { RpcStatus } from "../../rpc/status.js";
+import type { Call } from "../calls/call.js";
+import { V1Stub } from "../cpp/v1Stub.js";
+import type { ClerkOptions } from "../options.js";
 import {
   notLeader,
   type Attempt,

@@ -1,24 +1,25 @@
 /** TLS, authentication and server checks for a client's connections. */
 
-import { isLoopbackHost } from "../lib/address.js";
-import { getErrorMessage } from "../lib/errors.js";
-import type { OptionNames } from "../lib/optionNames.js";
-import { AccessMethods, ClusterMethods } from "../proto/index.js";
-import { toRpcError, type Problem } from "../proto/problem.js";
-import type { ChannelCredentials, ManagedConnection } from "../rpc/authentication.js";
-import type { ClientTlsOptions } from "../rpc/index.js";
-import type { ChannelOptions } from "../rpc/mprpcChannel.js";
-import { RpcError, RpcStatus } from "../rpc/status.js";
-import { callUnary } from "../rpc/stub.js";
-import { createSecretTls, type SharedSecret } from "../rpc/tls/sharedSecret.js";
+import { isLoopbackHost } from "../../lib/address.js";
+import { getErrorMessage } from "../../lib/errors.js";
+import type { OptionNames } from "../../lib/optionNames.js";
+import { AccessMethods, ClusterMethods } from "../../proto/index.js";
+import { toRpcError, type Problem } from "../../proto/problem.js";
+import type { ChannelCredentials, ManagedConnection } from "../../rpc/authentication.js";
+import type { ClientTlsOptions } from "../../rpc/index.js";
+import type { ChannelOptions } from "../../rpc/mprpcChannel.js";
+import { RpcError, RpcStatus } from "../../rpc/status.js";
+import { callUnary } from "../../rpc/stub.js";
+import { createSecretTls, type SharedSecret } from "../../rpc/tls/sharedSecret.js";
 import {
   readRevocationList,
   createClientTlsOptions,
   tlsDirectory,
-} from "../rpc/tls/tlsDirectory.js";
-import { checkCredentials } from "../rpc/tls/tlsFiles.js";
-import { checkTlsOptions, clientTlsOptionNames } from "../rpc/tls/tlsOptions.js";
-import { checkOptions, ClerkError, invalidArgument } from "./clerkError.js";
+} from "../../rpc/tls/tlsDirectory.js";
+import { checkCredentials } from "../../rpc/tls/tlsFiles.js";
+import { checkTlsOptions, clientTlsOptionNames } from "../../rpc/tls/tlsOptions.js";
+import { checkOptions } from "../checks.js";
+import { ClerkError, invalidArgument } from "../clerkError.js";
 import type { ClusterView } from "./clusterView.js";
 import type { Endpoint } from "./endpoint.js";
 import type { KnownCluster } from "./knownCluster.js";

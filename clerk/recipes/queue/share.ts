@@ -6,7 +6,7 @@
  * passes from one share to the next, so any one worker gets to it within about as many reads as there are workers.
  */
 
-import { getTime } from "./queueKeys.js";
+import { getTime } from "./keys.js";
 
 /** An older share is discarded, because jobs may have returned to the head of the queue since it was read. */
 const maxShareAgeMs = 1_000;

@@ -1,7 +1,7 @@
-import { formatAddress } from "../lib/address.js";
-import type { MprpcChannel } from "../rpc/mprpcChannel.js";
-import type { MprpcController } from "../rpc/mprpcController.js";
-import { RpcStatus, type RpcError } from "../rpc/status.js";
+import { formatAddress } from "../../lib/address.js";
+import type { MprpcChannel } from "../../rpc/mprpcChannel.js";
+import type { MprpcController } from "../../rpc/mprpcController.js";
+import { RpcStatus, type RpcError } from "../../rpc/status.js";
 import type { ClerkNode } from "./endpoint.js";
 
 /** Identifies the node that one of the `ClerkEvents` is about. */

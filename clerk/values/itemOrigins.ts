@@ -1,7 +1,7 @@
 /** Pairs the items of an array with a schema's results for them. A schema may sort, filter or normalize the items. */
 
 import { isDeepStrictEqual } from "node:util";
-import { applyToJson } from "../lib/toJson.js";
+import { applyToJson } from "../../lib/toJson.js";
 
 type Fields = Record<string, unknown>;
 

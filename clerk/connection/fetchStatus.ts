@@ -1,9 +1,9 @@
-import { dateNow } from "../lib/timers.js";
-import { Outcome } from "../proto/keyValue.js";
-import { probeTimeoutMs } from "../proto/limits.js";
-import { measureClock, type NodeStatus, type ServerStatus } from "../proto/nodeStatus.js";
-import { RpcStatus } from "../rpc/status.js";
-import { V1Stub } from "./cpp/v1Stub.js";
+import { dateNow } from "../../lib/timers.js";
+import { Outcome } from "../../proto/keyValue.js";
+import { probeTimeoutMs } from "../../proto/limits.js";
+import { measureClock, type NodeStatus, type ServerStatus } from "../../proto/nodeStatus.js";
+import { RpcStatus } from "../../rpc/status.js";
+import { V1Stub } from "../cpp/v1Stub.js";
 import type { AttemptFailure, ServerNode } from "./serverNode.js";
 
 /** Fetches one node's status; see `StatusOptions`. Never rejects. */

@@ -1,10 +1,10 @@
 /** Keeps a new Clerk from adopting a cluster that only a stale address in its configuration leads to. */
 
-import { formatAddress } from "../lib/address.js";
-import { haveSameLineage } from "../lib/clusterId.js";
-import type { ClerkEnvironment } from "../lib/environment.js";
-import { ClusterMethods } from "../proto/index.js";
-import type { Problem } from "../proto/problem.js";
+import { formatAddress } from "../../lib/address.js";
+import { haveSameLineage } from "../../lib/clusterId.js";
+import type { ClerkEnvironment } from "../../lib/environment.js";
+import { ClusterMethods } from "../../proto/index.js";
+import type { Problem } from "../../proto/problem.js";
 import type { ClerkNode } from "./endpoint.js";
 import { readMembers, type MemberList } from "./memberList.js";
 import type { ServerNode } from "./serverNode.js";

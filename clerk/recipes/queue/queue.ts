@@ -1,15 +1,23 @@
-import { KiB } from "../../lib/bytes.js";
-import { formatValue, getErrorCode, getErrorMessage } from "../../lib/errors.js";
-import { rejectExtraArguments } from "../../lib/optionNames.js";
+import { KiB } from "../../../lib/bytes.js";
+import { formatValue, getErrorCode, getErrorMessage } from "../../../lib/errors.js";
+import { rejectExtraArguments } from "../../../lib/optionNames.js";
+import { checkBuiltInCodec, checkInteger, checkNamespace, checkOptions } from "../../checks.js";
+import { ClerkError, invalidArgument } from "../../clerkError.js";
 import {
-  checkBuiltInCodec,
-  checkInteger,
-  checkNamespace,
-  checkOptions,
-  ClerkError,
-  invalidArgument,
-} from "../clerkError.js";
-import { json, type CallOptions, type KeyRange, type Schema, type ValueCodec } from "../index.js";
+  json,
+  type CallOptions,
+  type KeyRange,
+  type Schema,
+  type ValueCodec,
+} from "../../index.js";
+import {
+  checkFunction,
+  checkName,
+  Task,
+  type AnyAttempt,
+  type AnyNamespace,
+  type AnyTransaction,
+} from "../task.js";
 import {
   createId,
   createPosition,
@@ -30,22 +38,14 @@ import {
   type JobInfo,
   type QueueSteps,
   type QueueStore,
-} from "./queueKeys.js";
+} from "./keys.js";
 import {
   Worker,
   resolveWorkOptions,
   workOptionNames,
   type Job,
   type WorkOptions,
-} from "./queueWorker.js";
-import {
-  checkFunction,
-  checkName,
-  Task,
-  type AnyAttempt,
-  type AnyNamespace,
-  type AnyTransaction,
-} from "./task.js";
+} from "./worker.js";
 
 /** Options of `Queue.enqueue` and `enqueueIn`. */
 export interface EnqueueOptions {

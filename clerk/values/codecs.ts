@@ -1,9 +1,9 @@
 import { isUtf8 } from "node:buffer";
 import { isDeepStrictEqual } from "node:util";
 import { isDate, isMap, isNativeError, isPromise, isSet, isTypedArray } from "node:util/types";
-import { getErrorMessage } from "../lib/errors.js";
-import { applyToJson, countStringifiedMessages, getMessageName } from "../lib/toJson.js";
-import { invalidArgument } from "./clerkError.js";
+import { getErrorMessage } from "../../lib/errors.js";
+import { applyToJson, countStringifiedMessages, getMessageName } from "../../lib/toJson.js";
+import { invalidArgument } from "../clerkError.js";
 import { JsonEdit } from "./jsonEdit.js";
 
 /** Converts between application values and the bytes that are stored. */
