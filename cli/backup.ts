@@ -86,9 +86,9 @@ export function backupCommand(machine?: Pick<DataContext, "fs" | "now">): Comman
 /** Returns the nodes to try, reachable ones first. Learners precede followers, and the leader comes last. */
 async function findSources(clerk: Clerk, { node }: Values<typeof flags>): Promise<ClusterMember[]> {
   const { leader, members } = await clerk.members.list();
-  const { view, options } = getInternals(clerk).calls;
+  const { router, options } = getInternals(clerk).calls;
   // Ask each member directly, because the cluster may reach members that this machine can't.
-  const responding = (await view.survey(options.timeoutMs)).map(({ reportedBy }) => reportedBy);
+  const responding = (await router.survey(options.timeoutMs)).map(({ reportedBy }) => reportedBy);
   if (node !== undefined) {
     const id = parseInteger("--node", node, 0, 2 ** 31 - 1);
     const named = members.filter((member) => member.id === id);

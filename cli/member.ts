@@ -99,11 +99,11 @@ async function fetchOwnList(
   known: MemberList,
   { clerk }: MemberContext,
 ): Promise<MemberList> {
-  const { view } = getInternals(clerk).calls;
+  const { router, view } = getInternals(clerk).calls;
   const node = view.find(from.id);
   // Rejects the certificates that `known` revokes.
   if (node !== undefined) view.cluster.learn(known, node);
-  const fetched = node && (await view.fetchList(node, maxQueryMs));
+  const fetched = node && (await router.fetchList(node, maxQueryMs));
   if (fetched === undefined) throw new Error(`node ${from.id} does not respond`);
   return fetched;
 }

@@ -48,14 +48,14 @@ export class NetworkLink extends ClusterLink {
   }
 
   protected async explainOutage(): Promise<string> {
-    return `${this.#whyClient}, and ${describeOutage(getInternals(this.clerk).calls.view)}`;
+    return `${this.#whyClient}, and ${describeOutage(getInternals(this.clerk).calls.router)}`;
   }
 
   async #poll(): Promise<void> {
-    const { view } = getInternals(this.clerk).calls;
+    const { router } = getInternals(this.clerk).calls;
     // Pass no timeout, so that `fetchList` replaces the connection if it gets no response.
-    const own = await view.fetchList(view.current);
-    const lists = own?.leader === undefined ? await view.survey(pollTimeoutMs, hasLeader) : [own];
+    const own = await router.fetchList(router.current);
+    const lists = own?.leader === undefined ? await router.survey(pollTimeoutMs, hasLeader) : [own];
     this.setLeader(lists.find(hasLeader)?.leader);
   }
 }

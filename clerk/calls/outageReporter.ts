@@ -1,6 +1,6 @@
 import type { LinkedList } from "../../lib/linkedList.js";
 import { maxSilentOutageMs } from "../../lib/warnings.js";
-import type { ClusterView } from "../connection/clusterView.js";
+import type { Router } from "../connection/router.js";
 import type { Call } from "./call.js";
 import { describeOutage } from "./outcome.js";
 
@@ -17,15 +17,15 @@ export class FailureStreak {
 
 /** Reports each outage once, if a call without a deadline keeps failing. Such a call would otherwise wait in silence. */
 export class OutageReporter {
-  readonly #view: ClusterView;
+  readonly #router: Router;
   readonly #pending: LinkedList<Call>;
   readonly #report: (text: string) => void;
   /** The call that has reported the current outage. */
   #reporter: Call | undefined;
 
   /** @param pending the calls that the Clerk's user waits for. */
-  constructor(view: ClusterView, pending: LinkedList<Call>, report: (text: string) => void) {
-    this.#view = view;
+  constructor(router: Router, pending: LinkedList<Call>, report: (text: string) => void) {
+    this.#router = router;
     this.#pending = pending;
     this.#report = report;
   }
@@ -37,7 +37,7 @@ export class OutageReporter {
     if (streak.failingMs < maxSilentOutageMs || call.deadline !== Infinity || streak.isReported)
       return;
     if (this.#reporter === undefined && this.#hasEndlessCall()) {
-      this.#report(`the Clerk ${describeOutage(this.#view, call.failures)}`);
+      this.#report(`the Clerk ${describeOutage(this.#router, call.failures)}`);
       this.#reporter = call;
     }
     streak.isReported = this.#reporter !== undefined;

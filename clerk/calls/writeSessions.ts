@@ -1,5 +1,5 @@
 import type { ClerkEnvironment } from "../../lib/environment.js";
-import type { ClusterView } from "../connection/clusterView.js";
+import type { Router } from "../connection/router.js";
 import type { Attempt, AttemptDone, NodeCalls, NodeReply } from "../connection/serverNode.js";
 import { v1ClientId } from "../cpp/v1Stub.js";
 import type { Request } from "./call.js";
@@ -48,7 +48,7 @@ export class OpenSession implements Request {
 
 /** Decides which session a Clerk's next write uses, and when a session is replaced. */
 export class WriteSessions {
-  readonly #view: ClusterView;
+  readonly #router: Router;
   readonly #environment: ClerkEnvironment;
   /** Opened on the first write, and again after it has expired. */
   #session: Session | undefined;
@@ -56,8 +56,8 @@ export class WriteSessions {
   #expiries = 0;
   #idleSince = 0;
 
-  constructor(view: ClusterView, environment: ClerkEnvironment) {
-    this.#view = view;
+  constructor(router: Router, environment: ClerkEnvironment) {
+    this.#router = router;
     this.#environment = environment;
   }
 
@@ -66,7 +66,7 @@ export class WriteSessions {
     // Even if the cluster has left C++-compatible mode, send one more write in the v1 session, so that the nodes ignore
     // the lost write if it still arrives.
     if (this.#v1Session?.hasLostWrite) return this.#v1Session;
-    const isV1 = this.#view.endpoints.some(
+    const isV1 = this.#router.view.endpoints.some(
       ({ stub }) => stub.protocolVersion === 1 || stub.rejectsSessions,
     );
     return isV1 ? (this.#v1Session ??= new Session(v1ClientId(), true)) : this.#session;
@@ -80,7 +80,7 @@ export class WriteSessions {
   onOpened(clientId: Uint8Array): void {
     this.#session = new Session(clientId, false);
     // The node may have obtained its cluster ID since the Clerk connected.
-    this.#view.identify(this.#view.current);
+    this.#router.identify(this.#router.current);
   }
 
   onServed(session: Session): void {

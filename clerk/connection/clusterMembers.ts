@@ -75,7 +75,7 @@ export class ClusterMembers {
       ...shared,
       onAttempt: (it) => (source = it),
     });
-    calls.view.learn(source, own);
+    calls.router.learn(source, own);
     if (isFromLeader(own)) return own;
     if (own.leader !== undefined) {
       const forwarded = await fetch(ClusterMethods.GetLeaderView, {
@@ -84,7 +84,7 @@ export class ClusterMembers {
       }).catch(() => own);
       if (isFromLeader(forwarded)) return forwarded;
     }
-    const lists = await calls.view.survey(getStepMs(), isFromLeader);
+    const lists = await calls.router.survey(getStepMs(), isFromLeader);
     return lists.find(isFromLeader) ?? withoutLeader(lists.length > 0 ? lists : [own]);
   }
 

@@ -20,10 +20,10 @@ import { checkCredentials } from "../../rpc/tls/tlsFiles.js";
 import { checkTlsOptions, clientTlsOptionNames } from "../../rpc/tls/tlsOptions.js";
 import { checkOptions } from "../checks.js";
 import { ClerkError, invalidArgument } from "../clerkError.js";
-import type { ClusterView } from "./clusterView.js";
 import type { Endpoint } from "./endpoint.js";
 import type { KnownCluster } from "./knownCluster.js";
 import { readMembers, type MemberList } from "./memberList.js";
+import type { Router } from "./router.js";
 
 /** Login timeout. Allows for queueing, because a node verifies passwords serially. */
 export const loginTimeoutMs = 10_000;
@@ -127,9 +127,10 @@ export function assertLoopback(nodes: readonly { readonly host: string }[]): voi
 export async function authenticate(
   connection: ManagedConnection,
   node: Endpoint,
-  view: ClusterView,
+  router: Router,
   login: Login | undefined,
 ): Promise<void> {
+  const { view } = router;
   const { cluster } = view;
   // A C++ node would never respond to the check.
   if (view.mayHaveCppNodes) return cluster.track(connection, node);
@@ -138,7 +139,7 @@ export async function authenticate(
   if (view.isChoosing) rejectIf(await view.checkRivals(node, list));
   // Another connection may have revealed a revocation in the meantime.
   rejectIf(cluster.checkCertificate(connection) ?? cluster.checkList(list, node));
-  view.learn(node, list);
+  router.learn(node, list);
   // Check again: a removed node that is still shutting down sends a list that revokes its own certificate.
   rejectIf(cluster.checkCertificate(connection));
   cluster.track(connection, node);

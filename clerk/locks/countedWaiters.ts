@@ -88,7 +88,7 @@ export class CountedWaiters {
     const subscription = { ranges: [this.#range], previous: true };
     this.#changes?.stop();
     // Watch on the leader, which applies deletions first.
-    const node = calls.view.current;
+    const node = calls.router.current;
     const changes = new Changes(calls, subscription, from, undefined, node, this.#history);
     this.#changes = changes;
     try {

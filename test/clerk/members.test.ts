@@ -1,5 +1,5 @@
 import { describe, expect, it } from "vitest";
-import { memberRefreshMs, minMemberRefreshMs } from "../../clerk/connection/clusterView.js";
+import { memberRefreshMs, minMemberRefreshMs } from "../../clerk/connection/router.js";
 import { Clerk } from "../../clerk/index.js";
 import { RpcStatus } from "../../rpc/status.js";
 import { FakeCluster } from "./fakeCluster.js";

@@ -1,5 +1,5 @@
 import { describe, expect, expectTypeOf, it } from "vitest";
-import { minMemberRefreshMs } from "../../clerk/connection/clusterView.js";
+import { minMemberRefreshMs } from "../../clerk/connection/router.js";
 import type { WatchStream } from "../../clerk/connection/serverNode.js";
 import type { ChangeEvent, Clerk, Watch, WatchEvent, WatchOptions } from "../../clerk/index.js";
 import { watchSilenceMs } from "../../clerk/watch/changes.js";

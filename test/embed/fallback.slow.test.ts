@@ -22,7 +22,7 @@ async function startCluster(first: Partial<StartNodeOptions> = {}, rest = first)
 }
 
 const isLocal = ({ clerk }: EmbeddedNode): boolean =>
-  !getInternals(clerk).calls.view.current.name.includes("in its place");
+  !getInternals(clerk).calls.router.current.name.includes("in its place");
 const block = () => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 600);
 const run = (...args: string[]) => execute(process.execPath, ["dist/cli/main.js", ...args]);
 const briefly = { timeoutMs: 3_000 };

@@ -235,7 +235,7 @@ export const clerkMutants: readonly Mutant[] = [
     breaks: "a Clerk that has written to a new cluster accepts another one at the same address",
     layer,
     file: "clerk/calls/writeSessions.ts",
-    from: "this.#view.identify(this.#view.current);",
+    from: "this.#router.identify(this.#router.current);",
     to: "",
   },
   {
@@ -314,7 +314,7 @@ export const clerkMutants: readonly Mutant[] = [
     name: "only the leader is polled",
     breaks: "a removed node conceals its removal from a Clerk indefinitely",
     layer,
-    file: "clerk/connection/clusterView.ts",
+    file: "clerk/connection/router.ts",
     from: "[this.current, witness]",
     to: "[this.current]",
   },

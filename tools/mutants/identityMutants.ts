@@ -231,8 +231,8 @@ export const identityMutants: readonly Mutant[] = (
     [
       "identity: first polled cluster adopted",
       "a status call makes a Clerk adopt the wrong cluster",
-      "clerk/connection/clusterView.ts",
-      "if (!this.isChoosing) return resolve(",
+      "clerk/connection/router.ts",
+      "if (!this.view.isChoosing) return resolve(",
       "if (true) return resolve(",
     ],
     [
