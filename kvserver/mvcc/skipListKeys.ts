@@ -70,11 +70,27 @@ export class SkipListKeys implements OrderedKeys {
   /** Removes a key. Must directly follow the `find` that returned `node`. */
   remove(node: number, key: Uint8Array): void {
     this.#levels.seek(key);
-    this.nodes.removeAfter(this.#levels.node);
-    this.#levels.removeNext();
-    this.#index.remove(this.#hash, node);
-    this.#modCount++;
-    this.#count--;
+    this.#unlink(this.#levels.node, node, this.#hash);
+    this.#levels.removeNext(1);
+  }
+
+  /**
+   * Removes the first `count` keys that are >= `key`, which must exist. It takes one search per span, not per key.
+   * @param removing called for each node in order, while it is still linked. It may give up the node's block, but must
+   *   not search the keys.
+   */
+  removeFrom(key: Uint8Array, count: number, removing: (node: number) => void): void {
+    let previous = 0;
+    for (let left = count; left > 0; left -= this.#levels.removeNext(left)) {
+      this.#levels.seek(key);
+      previous = this.#levels.node;
+    }
+    for (let left = count; left > 0; left--) {
+      const node = this.nodes.next(previous);
+      const hash = this.#hasher.hash(this.#versions.key(this.nodes.block(node)));
+      removing(node);
+      this.#unlink(previous, node, hash);
+    }
   }
 
   next(node: number): number {
@@ -94,6 +110,13 @@ export class SkipListKeys implements OrderedKeys {
     if (end === 0) this.#levels.seekLast();
     else this.#levels.seek(this.#versions.key(this.nodes.block(end)));
     return this.#levels.listSpan();
+  }
+
+  #unlink(previous: number, node: number, hash: number): void {
+    this.nodes.removeAfter(previous);
+    this.#index.remove(hash, node);
+    this.#modCount++;
+    this.#count--;
   }
 
   #insertNext(): number {

@@ -107,8 +107,11 @@ export class SkipListLevels {
     }
   }
 
-  /** Removes the entry that follows the position. Invalidates the position. */
-  removeNext(): void {
+  /**
+   * Removes up to `maxCount` entries that follow the position, all from one span, and returns their number. Invalidates
+   * the position.
+   */
+  removeNext(maxCount: number): number {
     let level = 0;
     while (this.#indexes[level]! + 1 === this.#spans.count(this.#path[level]!)) level++;
     this.#indexes[level]!++;
@@ -116,7 +119,9 @@ export class SkipListLevels {
       this.#descendTo(level);
       this.#indexes[level] = 0;
     }
-    this.#removeEntry(0);
+    const count = Math.min(maxCount, this.#spans.count(this.#path[0]!) - this.#indexes[0]!);
+    this.#removeEntries(0, count);
+    return count;
   }
 
   /** Sets the position's span on `level` from the level above, and returns it. */
@@ -177,11 +182,11 @@ export class SkipListLevels {
     if (index > 0) this.#spans.setKey(span, index, key);
   }
 
-  /** Removes the position's entry on `level`. The head is never removed, so the top span never becomes empty. */
-  #removeEntry(level: number): void {
+  /** Removes entries from the position on `level`. The head is never removed, so the top span never becomes empty. */
+  #removeEntries(level: number, count: number): void {
     const span = this.#path[level]!;
     const index = this.#indexes[level]!;
-    this.#spans.remove(span, index);
+    this.#spans.remove(span, index, count);
     if (level === this.#top) return;
     if (this.#spans.count(span) === 0) return this.#removeSpan(level, span);
     if (index === 0) this.#promoteFirst(level, span);
@@ -212,7 +217,7 @@ export class SkipListLevels {
 
   #removeSpan(level: number, span: number): void {
     this.#spans.release(span);
-    this.#removeEntry(level + 1);
+    this.#removeEntries(level + 1, 1);
   }
 
   /** Creates the span of the top level with only the head, and moves there. */

@@ -125,10 +125,11 @@ export class SkipListSpans {
     copyInts(key.words, length, this.#getPage(span), getEntryOffset(span, index), inlineWords);
   }
 
-  remove(span: number, index: number): void {
+  remove(span: number, index: number, count: number): void {
     const offset = getEntryOffset(span, index);
-    const end = getEntryOffset(span, this.#counts[span]!--);
-    this.#getPage(span).copyWithin(offset, offset + entryInts, end);
+    const end = getEntryOffset(span, this.#counts[span]!);
+    this.#getPage(span).copyWithin(offset, offset + count * entryInts, end);
+    this.#counts[span]! -= count;
   }
 
   /** Moves the entries from `index` on to a new span, and returns it. */

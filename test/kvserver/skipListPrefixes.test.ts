@@ -71,7 +71,9 @@ class Trial {
     const end = `${to}\x01`;
     const keys = [...this.#model].filter((key) => key >= from && key < end);
     const range = { key: latin1Bytes(from), end: latin1Bytes(end) };
-    assert.equal(this.#list.deleteSome(range, Infinity), keys.length);
+    const maxKeys = this.#random.pick([Infinity, 7, 32, 100]);
+    for (let left = keys.length; left >= 0; left -= maxKeys)
+      assert.equal(this.#list.deleteSome(range, maxKeys), Math.min(left, maxKeys));
     for (const key of keys) this.#model.delete(key);
   }
 
@@ -152,6 +154,24 @@ describe("SkipList with keys that share prefixes", () => {
     expect(kept.some((key, i) => getBuffer(key) !== buffers[i])).toBe(true);
     const expected = [...kept, ...keys.map((key) => `${key}/`)].sort();
     expect([...list.entries()].map(getKey).join()).toBe(expected.join());
+  });
+
+  test("a range delete that relocates keys leaves the other keys and an open snapshot intact", () => {
+    const list = new SkipList();
+    const keys = Array.from({ length: 6_000 }, (_, n) => `${"p".repeat(50)}${100_000 + n}`);
+    const getBuffer = (key: string): ArrayBufferLike => list.peek(latin1Bytes(key))!.buffer;
+    // Scatter neighboring keys across the arena.
+    for (const n of keys.keys())
+      list.put(latin1Bytes(keys[(n * 7919) % keys.length]!), new Uint8Array(4_000));
+    const kept = [...keys.slice(0, 100), ...keys.slice(-100)];
+    const buffers = kept.map(getBuffer);
+    const { pairs } = list.snapshot(false);
+    const read = Array.from({ length: 150 }, () => getKey(pairs.next()!));
+    list.deleteSome({ key: latin1Bytes(keys[100]!), end: latin1Bytes(keys.at(-100)!) }, Infinity);
+    expect(kept.some((key, i) => getBuffer(key) !== buffers[i])).toBe(true);
+    expect([...list.entries()].map(getKey).join()).toBe(kept.join());
+    expect(keys.filter((key) => list.has(latin1Bytes(key))).join()).toBe(kept.join());
+    expect([...read, ...drainCursor(pairs, getKey)].join()).toBe(keys.join());
   });
 
   test.each([24, 51, 96])(

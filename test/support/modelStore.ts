@@ -184,6 +184,14 @@ export class ModelStore implements VersionedStore {
     return this.#keysOfNodes[node]!;
   }
 
+  keyLengthOfNode(node: number): number {
+    return this.keyOfNode(node).length;
+  }
+
+  compareNodes(node: number, other: number): number {
+    return Buffer.compare(this.keyOfNode(node), this.keyOfNode(other));
+  }
+
   #record(now: Version, before: Version | undefined): void {
     this.#isChanged = true;
     this.bytes -= before === undefined ? 0 : before.key.length + before.value.length;

@@ -229,4 +229,12 @@ export const dataMutants: readonly Mutant[] = [
     from: "this.#shortenPrefix(right, length);",
     to: "",
   },
+  {
+    name: "lease's keys sorted without their lengths",
+    breaks: "replicas may delete a lease's keys in different orders if one is a prefix of another",
+    layer,
+    file: "kvserver/mvcc/versions.ts",
+    from: "return length - otherLength;",
+    to: "return 0;",
+  },
 ];

@@ -4,7 +4,7 @@ import type { Version } from "../../../kvserver/mvcc/versionedStore.js";
 import { KvStateMachine } from "../../../kvserver/state/kvStateMachine.js";
 import { LeaseTable } from "../../../kvserver/state/leases.js";
 import { runToEnd } from "../../../lib/scheduler.js";
-import { ModelStore } from "../../support/modelStore.js";
+import { drainCursor, ModelStore } from "../../support/modelStore.js";
 
 /** A store with its leases, as the state machine uses them. */
 class LeasedStore {
@@ -165,6 +165,14 @@ test("a large lease expires in bounded steps, in key order and in one revision",
       visits++;
       return data.keyOfNode(node);
     },
+    keyLengthOfNode(node) {
+      visits++;
+      return data.keyLengthOfNode(node);
+    },
+    compareNodes(node, other) {
+      visits += 2;
+      return data.compareNodes(node, other);
+    },
     delete(key) {
       deleted.push(Buffer.from(key).toString());
       return data.delete(key);
@@ -174,6 +182,37 @@ test("a large lease expires in bounded steps, in key order and in one revision",
   expect(deleted).toEqual(keys.toSorted());
   expect([data.commit(), data.size, leases.sharedCount]).toEqual([revision + 1, 0, 0]);
 });
+
+test.each([0, 98, 5_000])(
+  "a lease's keys are deleted in byte order (shared prefix of %i bytes)",
+  (length) => {
+    const { leases, data } = new KvStateMachine();
+    data.enableRevisions();
+    const lease = leases.grant(Buffer.from("L"), 1000, 0);
+    const endings = [
+      "\xff",
+      "a\0\0",
+      "b",
+      "a",
+      "\x80",
+      "a\0",
+      "\x7f",
+      "a\0\0\x01",
+      "a\xff\0",
+      "\0",
+    ];
+    const prefix = Buffer.alloc(length, "p");
+    for (const ending of endings)
+      data.put(Buffer.concat([prefix, Buffer.from(ending, "latin1")]), Buffer.from("v"), lease);
+    const revision = data.commit();
+    runToEnd(leases.end(lease, data));
+    data.commit();
+    const deleted = drainCursor(data.changes(revision), ({ now }) =>
+      Buffer.from(now.key).toString("latin1", length),
+    );
+    expect(deleted).toEqual(endings.toSorted());
+  },
+);
 
 test("the deadline of a lease with the maximum TTL is representable", () => {
   const { leases } = new LeasedStore();
