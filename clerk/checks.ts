@@ -11,6 +11,11 @@ export function checkInteger(value: number, min: number, name: string): void {
   throw invalidArgument(`${name} must be ${expected}, not ${formatValue(value)}`);
 }
 
+export function checkKeys(keys: readonly unknown[]): void {
+  if (!Array.isArray(keys))
+    throw invalidArgument(`getMany expects an array of keys, not ${formatValue(keys)}`);
+}
+
 /** @throws ClerkError INVALID_ARGUMENT for an option that is not in `names`. */
 export function checkOptions(
   owner: string,

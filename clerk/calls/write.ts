@@ -12,6 +12,19 @@ import type { Session } from "./writeSessions.js";
 export interface WriteOptions extends Pick<Request, "key">, Pick<AttemptOptions, "onAttempt"> {
   /** Whether the write has a `holding` condition. */
   readonly needsLock?: boolean;
+  /** Whether the write commits an attempt of `transact`. */
+  readonly isAttempt?: boolean | undefined;
+}
+
+/** Counts the comparisons and operations, including those of an `ifAbsent`. */
+export function countItems({
+  compares = none,
+  operations = none,
+  otherwise = none,
+}: Init<Txn>): number {
+  let items = compares.length + operations.length + otherwise.length;
+  for (const { txn } of operations) if (txn) items += countItems(txn);
+  return items;
 }
 
 /** The request of one write call. */
@@ -35,9 +48,7 @@ export class Write implements Request<KvReply> {
     this.name = name;
     this.key = options?.key ?? findSoleKey(all);
     this.bytes = countBytes(all);
-    this.items = all.length;
-    for (const { txn } of operations)
-      if (txn) this.items += (txn.compares?.length ?? 0) + (txn.operations?.length ?? 0);
+    this.items = countItems(steps);
     this.needsLock = options?.needsLock ?? false;
     this.onAttempt = options?.onAttempt;
     this.#steps = steps;

@@ -16,7 +16,8 @@ export {
 } from "./queue/queue.js";
 export type { JobInfo } from "./queue/keys.js";
 export { UnrecoverableError } from "./queue/fate.js";
-export type { Job, WorkOptions } from "./queue/worker.js";
+export type { Job } from "./queue/delivery.js";
+export type { WorkOptions } from "./queue/worker.js";
 export { register } from "./register.js";
 export type {
   AnyAttempt,

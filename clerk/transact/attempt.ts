@@ -1,45 +1,24 @@
-import { noBytes, toLatin1 } from "../../lib/bytes.js";
 import { quoteKey } from "../../lib/escape.js";
-import { areOverlapping, type Range } from "../../proto/keyValue.js";
+import type { KvEntry } from "../../proto/keyValue.js";
 import type { UpdateOptions } from "../calls/updates.js";
-import { checkOptions } from "../checks.js";
+import { checkKeys, checkOptions } from "../checks.js";
 import { invalidArgument } from "../clerkError.js";
+import { ItemStream } from "../itemStream.js";
+import {
+  listReads,
+  listSettingNames,
+  type KeysOnly,
+  type ListSettings,
+  type WithValues,
+} from "../list.js";
 import { putSettingNames, type PutSettings, type Transaction } from "../transaction.js";
 import type { DefaultOut } from "../values/codecs.js";
-import { JsonEdit } from "../values/jsonEdit.js";
-import type { Key, KeyRange, KeyValue } from "../view.js";
-import type { ReadSet } from "./readSet.js";
-
-/** What one run of the function has done so far, in all namespaces. Keys are indexed by their Latin-1 text. */
-export class AttemptState {
-  readonly reads: ReadSet;
-  /** An edit for each key whose read has started. */
-  readonly edits = new Map<string, JsonEdit>();
-  readonly written = new Set<string>();
-  readonly deletedRanges: Range[] = [];
-  hasConditions = false;
-  hasEnded = false;
-
-  constructor(reads: ReadSet) {
-    this.reads = reads;
-  }
-
-  /** Whether there is anything to send. */
-  get hasSteps(): boolean {
-    return this.hasConditions || this.written.size + this.deletedRanges.length > 0;
-  }
-
-  isWritten(key: Uint8Array): boolean {
-    return (
-      this.written.has(toLatin1(key)) ||
-      this.deletedRanges.some((range) => areOverlapping(range, { key, end: noBytes }))
-    );
-  }
-}
+import { allKeys, type Key, type KeyRange, type KeyValue } from "../view.js";
+import type { AttemptState, CallOutcome } from "./attemptState.js";
 
 /**
- * The argument of the function of `Namespace.transact`. Its reads all see one revision. Its writes are collected, and
- * are committed once the function has returned.
+ * The argument of the function of `Namespace.transact`. Only calls on it belong to the transaction. Its reads see one
+ * revision, and the writes that were made before they were called. Its writes are committed once the function has returned.
  */
 export class TransactionAttempt<In = string | Uint8Array, Out = DefaultOut<In>> {
   readonly #state: AttemptState;
@@ -59,98 +38,206 @@ export class TransactionAttempt<In = string | Uint8Array, Out = DefaultOut<In>> 
     return new TransactionAttempt(this.#state, this.#open.in(namespace));
   }
 
-  /**
-   * Returns the value of `key`, or `undefined` if the key does not exist.
-   * @throws ClerkError INVALID_ARGUMENT if an earlier step writes `key`.
-   */
+  // --- reading
+
+  /** Returns the value of `key`, or `undefined` if the key does not exist. */
   async get(key: Key, options?: never): Promise<Out | undefined> {
-    return (await this.getEntry(key, options))?.value;
-  }
-
-  /** Like `get`, but with the key's revisions and TTL. */
-  async getEntry(key: Key, options?: never): Promise<KeyValue<Out> | undefined> {
-    if (options !== undefined)
-      throw invalidArgument("a read takes no options here: pass timeoutMs and signal to transact");
-    const state = this.#state;
-    const { view } = this.#open;
-    const stored = view.key(key);
-    const name = toLatin1(stored);
-    if (state.isWritten(stored))
-      throw invalidArgument(
-        `${quoteKey(stored)} is read after it was written, but writes take effect only at the commit: read it first, and keep its new value in a variable`,
-      );
-    const edit = state.edits.get(name) ?? new JsonEdit();
-    state.edits.set(name, edit);
-    const entry = await state.reads.read(stored);
-    return entry && edit.run(() => view.entry(entry));
+    rejectOptions(options);
+    return (await this.#readEntry(this.#open.view.key(key)))?.value;
   }
 
   /**
-   * Sets `key` to `value`. If the function has read `key`, this keeps its TTL or lease and the fields that the schema
-   * doesn't know, as `update` does. `keepTtl: false` removes the expiry.
+   * Like `get`, but with the key's revisions and TTL. `ttlMs` may belong to a later version than the value.
+   * @throws ClerkError INVALID_ARGUMENT if an earlier step writes `key`, which then has no revision yet.
+   */
+  async getEntry(key: Key, options?: never): Promise<KeyValue<Out> | undefined> {
+    rejectOptions(options);
+    const { writes } = this.#state;
+    const stored = this.#open.view.key(key);
+    if (writes.find(stored, writes.mark()).length > 0) throw lacksRevisions(stored);
+    return await this.#readEntry(stored);
+  }
+
+  /** Returns one value per key, in order, with `undefined` for a missing key. */
+  async getMany(keys: readonly Key[], options?: never): Promise<(Out | undefined)[]> {
+    rejectOptions(options);
+    checkKeys(keys);
+    const { view } = this.#open;
+    const stored = Array.from(keys, (key) => view.key(key));
+    const entries = await Promise.all(stored.map((key) => this.#readEntry(key)));
+    return entries.map((entry) => entry?.value);
+  }
+
+  /** Returns whether `key` exists. Another client's update of its value is no conflict. */
+  async has(key: Key, options?: never): Promise<boolean> {
+    rejectOptions(options);
+    const read = { key: this.#open.view.key(key), keysOnly: true };
+    return (await this.#state.track(this.#state.readKey(read))) !== undefined;
+  }
+
+  /**
+   * Counts the keys in a range, by default in the whole namespace. Another client's update of a value is no conflict.
+   * Each key takes one of the commit's 8,192 checks and writes, so keep a counter for a larger range.
+   */
+  async count(range: KeyRange = allKeys, options?: never): Promise<number> {
+    rejectOptions(options);
+    const readPage = this.#openRange(range, { keysOnly: true });
+    let count = 0;
+    for (let page = await readPage(); page !== null; page = await readPage()) count += page.length;
+    return count;
+  }
+
+  /**
+   * Iterates over a range, by default the whole namespace, in key order. Any change in the range is a conflict, even if
+   * the loop ends early. If `limit` is reached, the range ends at the last key returned. With `keysOnly`, only a key's
+   * creation or deletion is a conflict. An entry that the function has written throws for its revisions and `version`.
+   */
+  list(
+    range: KeyRange | undefined,
+    settings: ListSettings & KeysOnly,
+  ): ItemStream<KeyValue<undefined>>;
+  /** Without `keysOnly`, every entry has its decoded value. */
+  list(range?: KeyRange, settings?: ListSettings & WithValues): ItemStream<KeyValue<Out>>;
+  /** If `keysOnly` is not known at compile time, the values may be undefined. */
+  list(range?: KeyRange, settings?: ListSettings): ItemStream<KeyValue<Out | undefined>>;
+  list(
+    range: KeyRange = allKeys,
+    settings: ListSettings = {},
+  ): ItemStream<KeyValue<Out | undefined>> {
+    checkOptions("tx.list", settings, listSettingNames);
+    const { view } = this.#open;
+    const { keysOnly } = settings;
+    const readPage = this.#openRange(range, settings);
+    const decode = (stored: KvEntry): KeyValue<Out | undefined> => {
+      const entry = keysOnly
+        ? view.toEntry(stored, undefined)
+        : this.#state.startEdit(stored.key).run(() => view.streamedEntry(stored));
+      return stored.modRevision === 0 ? hideRevisions(entry, stored.key) : entry;
+    };
+    return new ItemStream({ next: async () => (await readPage())?.map(decode) ?? null, end() {} });
+  }
+
+  async #readEntry(key: Uint8Array): Promise<KeyValue<Out> | undefined> {
+    const state = this.#state;
+    const edit = state.startEdit(key);
+    const entry = await state.track(state.readKey({ key, keysOnly: false }));
+    return entry && edit.run(() => this.#transaction.view.entry(entry));
+  }
+
+  /** Returns a function that reads the next page, or null at the end. */
+  #openRange(range: KeyRange, settings: ListSettings): () => Promise<KvEntry[] | null> {
+    const state = this.#state;
+    const pages = state.readRange(listReads(this.#open.view, range, settings), state.writes.mark());
+    return async () => {
+      this.#checkOpen();
+      return (await state.track(pages.next())).value;
+    };
+  }
+
+  // --- writing
+
+  /**
+   * Sets `key` to `value`. If the function has read `key`, this keeps the fields that the schema doesn't know, as
+   * `update` does.
+   * @throws ClerkError INVALID_ARGUMENT if a read has found `key` with a TTL or a lease, unless `settings` has `keepTtl`
+   *   (true or false), `ttlMs` or `lease`. A key that was not read loses its expiry, as with any `put`.
    */
   put(key: Key, value: In, settings?: PutSettings): this {
     checkOptions("transaction.put", settings, putSettingNames);
+    const transaction = this.#open;
+    const stored = transaction.view.key(key);
     const { ttlMs, lease, keepTtl } = settings ?? {};
-    const keepsExpiry = ttlMs === undefined && lease === undefined && keepTtl === undefined;
-    return this.#write(key, (transaction, edit) => {
-      if (edit === undefined) transaction.put(key, value, settings);
-      else edit.run(() => transaction.put(key, value, keepsExpiry ? { keepTtl: true } : settings));
-    });
+    if (ttlMs === undefined && lease === undefined && keepTtl === undefined)
+      this.#state.checkPlainPut(stored);
+    const edit = this.#state.findEdit(stored);
+    if (edit === undefined) transaction.put(key, value, settings);
+    else edit.run(() => transaction.put(key, value, settings));
+    return this;
   }
 
   /** See `Transaction.add`. It does not read `key`, so concurrent additions don't conflict. */
   add(key: Key, amount: number, settings?: Pick<UpdateOptions, "initialTtlMs">): this {
-    return this.#write(key, (transaction) => transaction.add(key, amount, settings));
+    this.#open.add(key, amount, settings);
+    return this;
   }
 
   /** Deletes `key`. */
   delete(key: Key, options?: never): this {
-    return this.#write(key, (transaction) => transaction.delete(key, options));
+    this.#open.delete(key, options);
+    return this;
   }
 
   /** Deletes all keys that a range has at the time of the commit. */
   deleteRange(range: KeyRange, options?: never): this {
-    const { view } = this.#open.deleteRange(range, options);
-    this.#state.deletedRanges.push(...view.ranges(range));
+    this.#open.deleteRange(range, options);
     return this;
   }
 
   /** See `Transaction.check`. If the condition is false at the commit, `transact` fails with CHECK_FAILED. */
   check(key: Key, revision: number | null): this {
     this.#open.check(key, revision);
-    this.#state.hasConditions = true;
     return this;
   }
 
   /** See `Transaction.holding`. If the lock is lost by the time of the commit, `transact` fails with CHECK_FAILED. */
   holding(held: Parameters<Transaction["holding"]>[0]): this {
     this.#open.holding(held);
-    this.#state.hasConditions = true;
     return this;
   }
 
-  /**
-   * Returns the underlying transaction, for a recipe's steps on its reserved keys, which the function can't read.
-   * @internal
-   */
+  /** Exists only to correct a likely guess. @internal */
+  commit(): never {
+    throw invalidArgument(
+      "transact commits when its function returns: remove this call. To finish a job in the same transaction, call job.commit(tx)",
+    );
+  }
+
+  // --- for recipes
+
+  /** Returns the underlying transaction, to which a recipe adds its steps. @internal */
   unwrap(): Transaction<In, Out> {
-    const transaction = this.#open;
-    this.#state.hasConditions = true;
-    return transaction;
+    return this.#open;
   }
 
-  #write(key: Key, addStep: (transaction: Transaction<In, Out>, edit?: JsonEdit) => void): this {
-    const name = toLatin1(this.#open.view.key(key));
-    addStep(this.#transaction, this.#state.edits.get(name));
-    this.#state.written.add(name);
-    return this;
+  /** @internal */
+  get hasEnded(): boolean {
+    return this.#state.hasEnded;
+  }
+
+  /** Resolves when `transact` has ended, to undefined if another attempt has followed this one. @internal */
+  observe(): Promise<CallOutcome | undefined> {
+    this.#checkOpen();
+    return new Promise((resolve) => this.#state.observers.push(resolve));
   }
 
   get #open(): Transaction<In, Out> {
-    if (!this.#state.hasEnded) return this.#transaction;
-    throw invalidArgument(
-      "the transaction has ended, so this step is not a part of it: await every read before the function of transact returns",
-    );
+    this.#checkOpen();
+    return this.#transaction;
   }
+
+  #checkOpen(): void {
+    if (this.#state.hasEnded)
+      throw invalidArgument(
+        "the transaction has ended, so this step is not a part of it: await every read before the function of transact returns",
+      );
+  }
+}
+
+function rejectOptions(options: unknown): void {
+  if (options !== undefined)
+    throw invalidArgument("a read takes no options here: pass timeoutMs and signal to transact");
+}
+
+function lacksRevisions(key: Uint8Array): Error {
+  return invalidArgument(
+    `${quoteKey(key)} is written by this transaction, so it has no revision until the commit: read its value with get, or its entry before the write`,
+  );
+}
+
+function hideRevisions<Entry extends object>(entry: Entry, key: Uint8Array): Entry {
+  const get = (): never => {
+    throw lacksRevisions(key);
+  };
+  const fields = { revision: { get }, createRevision: { get }, version: { get } };
+  return Object.defineProperties(entry, fields);
 }

@@ -59,21 +59,32 @@ describe("on a real node", () => {
     expect(await numbers.get("runs")).toBe(1);
   });
 
-  it.each(["returns", "throws", "writes"])(
-    "checks a missing key if the function %s",
-    async (end) => {
-      const result = await numbers.transact(async (tx) => {
-        const value = await tx.get("a");
-        if (value !== undefined) return value;
-        await numbers.put("a", 7);
-        if (end === "throws") throw new Error("not found");
-        if (end === "writes") tx.put("b", 1);
-        return "stale";
-      });
-      expect(result).toBe(7);
-      expect(await stored()).toEqual({ "n/a": "7" });
-    },
-  );
+  it.each([
+    ["returns", "stale"],
+    ["throws", "not found"],
+    ["writes", 7],
+    ["has a condition", 7],
+    ["has a condition and throws", 7],
+  ])("if a missing key appears, and the function %s, the result is %s", async (end, expected) => {
+    const call = numbers.transact(async (tx) => {
+      const value = await tx.get("a");
+      if (value !== undefined) return value;
+      await numbers.put("a", 7);
+      if (end.startsWith("has a condition")) tx.check("c", null);
+      if (end.endsWith("throws")) throw new Error("not found");
+      if (end === "writes") tx.put("b", 1);
+      return "stale";
+    });
+    expect(await call.catch(({ message }) => message)).toBe(expected);
+    expect(await stored()).toEqual({ "n/a": "7" });
+  });
+
+  it("sees an earlier write of its Clerk that is still pending, even in a later read", async () => {
+    // The first write is sent alone, so the second is at least a round trip behind the first read.
+    const writes = [app.put("filler", "x".repeat(1_000_000)), numbers.put("b", 1)];
+    expect(await numbers.transact(async (tx) => (await tx.get("a"), tx.get("b")))).toBe(1);
+    await Promise.all(writes);
+  });
 
   it("writes nothing if the function throws, and rejects with its error", async () => {
     const error = new Error("no");
@@ -90,9 +101,9 @@ describe("on a real node", () => {
     ["add", (tx) => tx.add("a", 1)],
     ["delete", (tx) => tx.in(app).delete("n/a")],
     ["deleteRange", (tx) => tx.deleteRange({ prefix: "" })],
-  ])("rejects a read after a %s of its key", async (_name, write) => {
-    const call = numbers.transact((tx) => (write(tx), tx.get("a")));
-    await expect(call).rejects.toThrow("is read after it was written");
+  ])("rejects getEntry after a %s of its key", async (_name, write) => {
+    const call = numbers.transact((tx) => (write(tx), tx.getEntry("a")));
+    await expect(call).rejects.toThrow("has no revision until the commit");
     expect(await stored()).toEqual({});
   });
 
@@ -125,17 +136,44 @@ describe("on a real node", () => {
     await expect(call).rejects.toThrow("the same Clerk");
   });
 
-  it("keeps the TTL of a key that it has read, unless the put says otherwise", async () => {
-    const keys = ["read", "cleared", "shortened", "unread"];
+  it("keeps, removes or replaces the TTL of a key that it has read, as the put says", async () => {
+    const keys = ["kept", "cleared", "shortened", "recreated", "unread"];
     for (const key of keys) await numbers.put(key, 1, { ttlMs: 3_600_000 });
     await numbers.transact(async (tx) => {
-      await Promise.all(["read", "cleared", "shortened", "new"].map((key) => tx.get(key)));
-      tx.put("read", 2).put("unread", 2).put("new", 2);
-      tx.put("cleared", 2, { keepTtl: false }).put("shortened", 2, { ttlMs: 1_000_000 });
+      await tx.getMany(["kept", "cleared", "shortened", "recreated", "new"]);
+      tx.put("kept", 2, { keepTtl: true }).put("unread", 2).put("new", 2);
+      tx.put("cleared", 2, { keepTtl: false }).put("cleared", 3);
+      tx.put("shortened", 2, { ttlMs: 1_000_000 }).delete("recreated").put("recreated", 2);
     });
     const entries = await Promise.all([...keys, "new"].map((key) => numbers.getEntry(key)));
     const ttls = entries.map((entry) => entry!.ttlMs && entry!.ttlMs > 1_000_000);
-    expect(ttls).toEqual([true, undefined, false, undefined, undefined]);
+    expect(ttls).toEqual([true, undefined, false, undefined, undefined, undefined]);
+  });
+
+  it.each<[string, (tx: TransactionAttempt<number>, key: string) => unknown]>([
+    ["get", (tx, key) => tx.get(key)],
+    ["has", (tx, key) => tx.has(key)],
+    ["list", (tx) => tx.list().toArray()],
+    ["count", (tx) => tx.count()],
+    [
+      "a put that keeps it",
+      async (tx, key) => tx.put(key, (await tx.get(key))!, { keepTtl: true }),
+    ],
+    ["its own TTL", (tx, key) => tx.delete(key).put(key, 1, { ttlMs: 9_000 }).get(key)],
+  ])("requires a choice of expiry after %s", async (_name, read) => {
+    await numbers.put("ttl", 1, { ttlMs: 3_600_000 });
+    await numbers.put("leased", 1, { lease: await clerk.lease() });
+    for (const key of ["ttl", "leased"]) {
+      const call = numbers.transact(async (tx) => (await read(tx, key), tx.put(key, 2)));
+      await expect(call).rejects.toThrow("{ keepTtl: false }");
+    }
+    expect(await stored()).toEqual({ "n/ttl": "1", "n/leased": "1" });
+  });
+
+  it("requires a choice of expiry from a put that overtakes the read of its key", async () => {
+    await numbers.put("a", 1, { ttlMs: 3_600_000 });
+    const call = numbers.transact((tx) => Promise.all([tx.get("a"), tx.put("a", 2)]));
+    await expect(call).rejects.toThrow("{ keepTtl: true }");
   });
 
   it("keeps a key's unknown fields in that key, and in no other", async () => {
@@ -215,10 +253,11 @@ it("a read-only user can read its own keys, and nothing else", async () => {
   const [root, ada] = [cluster.clerkAs("root"), cluster.clerkAs("ada")];
   const result = await ada.transact(async (tx) => {
     const [a, b] = await Promise.all([tx.get("own/a"), tx.get("own/b")]);
-    if (a === undefined) await root.put("own/a", "1");
-    return [a, b];
+    await root.put("own/a", "1");
+    const both = await Promise.allSettled([tx.get("other"), tx.get("own/a")]);
+    return [a, b, await tx.count({ prefix: "own/" }), ...both.map(({ status }) => status)];
   });
-  expect(result).toEqual(["1", undefined]);
+  expect(result).toEqual([undefined, undefined, 0, "rejected", "fulfilled"]);
   const denied = { code: "PERMISSION_DENIED", mayHaveHappened: false };
   await expect(ada.transact((tx) => tx.get("other"))).rejects.toMatchObject(denied);
   const write = ada.transact(async (tx) => tx.put("own/a", `${await tx.get("own/a")}0`));
@@ -281,7 +320,16 @@ describe("in virtual time", () => {
     };
     const error = await getFailure(cluster.wait(numbers.transact(work, { timeoutMs: 1_000 })));
     expect(error).toMatchObject({ code: "CONFLICT", mayHaveHappened: false, key: "n" });
+    expect(error.message).toContain("writes through the Clerk");
     expect(cluster.model.data).not.toHaveProperty("result");
+  });
+
+  it("an update that times out because its function writes the key names that cause", async () => {
+    const numbers = connect();
+    const update = numbers.update("n", () => (void numbers.add("n", 1), 0), { timeoutMs: 1_000 });
+    const error = await getFailure(cluster.wait(update));
+    expect(error.code).toBe("TIMEOUT");
+    expect(error.message).toContain("writes it through the Clerk");
   });
 
   it("a function that hangs fails at the deadline, and gives up its turn", async () => {
@@ -293,6 +341,7 @@ describe("in virtual time", () => {
     };
     const error = await getFailure(cluster.wait(numbers.transact(work, { timeoutMs: 1_000 })));
     expect(error).toMatchObject({ code: "TIMEOUT", mayHaveHappened: false });
+    expect(error.message).toContain("writes through the Clerk");
     expect(await countRuns([[numbers, "n"]])).toBe(1);
   });
 });

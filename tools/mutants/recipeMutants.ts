@@ -3,6 +3,7 @@ import type { Mutant } from "./mutant.js";
 const layer = "recipes";
 const worker = "clerk/recipes/queue/worker.ts";
 const claim = "clerk/recipes/queue/claim.ts";
+const delivery = "clerk/recipes/queue/delivery.ts";
 const fate = "clerk/recipes/queue/fate.ts";
 const cron = "clerk/recipes/cron.ts";
 
@@ -36,7 +37,7 @@ export const recipeMutants: readonly Mutant[] = [
     name: "abandoned job acknowledged",
     breaks: "a job is lost if its handler returns because of its signal",
     layer: "jobs",
-    file: worker,
+    file: delivery,
     from: "hasUsedSignal = true;",
     to: "",
   },
@@ -60,9 +61,9 @@ export const recipeMutants: readonly Mutant[] = [
     name: "job commits after its timeout",
     breaks: "a timeout that is not stored yet does not fence the run",
     layer: "jobs",
-    file: worker,
-    from: ".unlessOverdue(overdue)",
-    to: "",
+    file: delivery,
+    from: "acknowledgeIn(transaction).unlessOverdue(overdue)",
+    to: "acknowledgeIn(transaction)",
   },
   {
     name: "run never times out",
@@ -212,9 +213,9 @@ export const recipeMutants: readonly Mutant[] = [
     name: "active job canceled",
     breaks: "a running job is reported as canceled",
     layer,
-    file: "clerk/recipes/queue/queue.ts",
-    from: "indexed === undefined || claim !== undefined",
-    to: "indexed === undefined",
+    file: "clerk/recipes/queue/lookup.ts",
+    from: 'if (claim !== undefined) return "active";',
+    to: "",
     also: [{ file: "clerk/recipes/queue/queue.ts", from: ".check(job.keys.claim, null)", to: "" }],
   },
   {
@@ -296,5 +297,45 @@ export const recipeMutants: readonly Mutant[] = [
     file: "clerk/recipes/queue/claim.ts",
     from: "steps.put(this.#keys.started, toHex(this.lease.id))",
     to: "steps.delete(this.#keys.started)",
+  },
+  {
+    name: "running job counts as replaced",
+    breaks: "a commit is ok without the new job",
+    layer: "jobs",
+    file: "clerk/recipes/queue/lookup.ts",
+    from: 'if (lookup === "active")',
+    to: 'if (lookup === "")',
+  },
+  {
+    name: "rival's job counts as replaced",
+    breaks: "a commit is ok without the new job",
+    layer: "jobs",
+    file: "clerk/recipes/queue/lookup.ts",
+    from: 'if (lookup === "unchecked") steps.check(key, null);',
+    to: "",
+  },
+  {
+    name: "commit overtakes a lookup",
+    breaks: "a commit is ok without the cancellation",
+    layer: "jobs",
+    file: "clerk/transaction.ts",
+    from: "if (isPromise(lookup))",
+    to: 'if (lookup === "")',
+  },
+  {
+    name: "job.commit(tx) leaves the job",
+    breaks: "the writes of transact take effect twice",
+    layer: "jobs",
+    file: "clerk/recipes/queue/delivery.ts",
+    from: "this.#claim.acknowledgeIn(attempt.unwrap()).unlessOverdue(overdue);",
+    to: "",
+  },
+  {
+    name: "failed transact finishes its job",
+    breaks: "a job is deleted without its writes",
+    layer: "jobs",
+    file: "clerk/recipes/queue/delivery.ts",
+    from: "this.#commits.push(attempt.observe());",
+    to: "",
   },
 ];

@@ -83,7 +83,7 @@ export class Claim {
     [held, message, record, started]: [Entry, Entry, Entry | undefined, Entry | undefined],
   ) {
     this.message = message;
-    this.record = parseRecord(record) ?? { position, attempts: 0, losses: 0 };
+    this.record = parseRecord(record?.value) ?? { position, attempts: 0, losses: 0 };
     this.hasUncountedLoss = started !== undefined && started.value !== toHex(lease.id);
     this.lease = lease;
     this.#store = store;

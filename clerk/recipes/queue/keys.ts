@@ -22,7 +22,7 @@
  */
 
 import { randomBytes } from "node:crypto";
-import type { KeyValue, Namespace, Transaction } from "../../index.js";
+import type { Namespace, Transaction } from "../../index.js";
 
 export const queuesPrefix = "queues/";
 export const prefixes = {
@@ -132,8 +132,8 @@ function formatTime(ms: number): string {
 }
 
 /** Returns undefined if the record is missing or corrupt. */
-export function parseRecord(entry: KeyValue<string> | undefined): JobRecord | undefined {
-  const record = parseJson(entry?.value ?? "") as JobRecord | undefined;
+export function parseRecord(text = ""): JobRecord | undefined {
+  const record = parseJson(text) as JobRecord | undefined;
   const hasCounts = Number.isInteger(record?.attempts) && Number.isInteger(record?.losses);
   const hasPosition = typeof record?.position === "string" && positionPattern.test(record.position);
   return hasCounts && hasPosition ? record : undefined;

@@ -18,6 +18,7 @@ import {
   type AnyNamespace,
   type AnyTransaction,
 } from "../task.js";
+import type { Job } from "./delivery.js";
 import {
   createId,
   createPosition,
@@ -34,18 +35,12 @@ import {
   place,
   prefixes,
   queuesPrefix,
-  vacate,
   type JobInfo,
   type QueueSteps,
   type QueueStore,
 } from "./keys.js";
-import {
-  Worker,
-  resolveWorkOptions,
-  workOptionNames,
-  type Job,
-  type WorkOptions,
-} from "./worker.js";
+import { cancelInAttempt, cancelInTransaction, findJob, prepareReplacement } from "./lookup.js";
+import { Worker, resolveWorkOptions, workOptionNames, type WorkOptions } from "./worker.js";
 
 /** Options of `Queue.enqueue` and `enqueueIn`. */
 export interface EnqueueOptions {
@@ -141,11 +136,13 @@ export class Queue<In = unknown, Out = In> {
 
   /**
    * Adds a job as part of a transaction or of `transact`, and returns its first argument. If a job with `options.id`
-   * already exists, no job is added, but the rest of the transaction still applies.
+   * already exists, no job is added, but the rest of the transaction still applies. After a `cancelIn` of that ID, however,
+   * the transaction succeeds only together with the new job.
    *
    * ```ts
    * await emails.enqueueIn(orders.transaction().put(id, order), { to }).commit();
    * ```
+   * @throws ClerkError JOB_EXISTS if that `cancelIn` has found the job running or dead.
    */
   enqueueIn<Steps extends AnyTransaction | AnyAttempt>(
     transaction: Steps,
@@ -159,8 +156,10 @@ export class Queue<In = unknown, Out = In> {
     checkInteger(delayMs, 0, "delayMs");
     const [key, text] = [prefixes.messages + id, this.#encode(message)];
     const add = (steps: QueueSteps) => this.#schedule(steps.put(key, text), id, delayMs);
-    if (options.id === undefined) add(this.#continue(transaction));
-    else this.#continue(transaction).ifAbsent(key, add);
+    const steps = this.#continue(transaction);
+    prepareReplacement(steps, id);
+    if (options.id === undefined) add(steps);
+    else steps.ifAbsent(key, add);
     return transaction;
   }
 
@@ -171,21 +170,21 @@ export class Queue<In = unknown, Out = In> {
   }
 
   /**
-   * Looks up a waiting or delayed job, and adds its deletion to a transaction. The transaction then fails if a worker
-   * claims the job first. Returns false, and adds nothing, if there is no such job. Await this call before you commit
-   * the transaction.
+   * Looks up a waiting or delayed job, and adds its deletion to a transaction. Returns false, and adds nothing, if there
+   * is no such job. If a worker claims the job first, the commit is not `ok`, and `transact` runs its function again.
+   * Await this call before you commit, or enqueue the same ID.
+   * @param options in `transact`, those of `transact` apply instead.
    */
   async cancelIn(
     transaction: AnyTransaction | AnyAttempt,
     id: string,
     options?: CallOptions,
   ): Promise<boolean> {
-    const steps = this.#continue(transaction);
-    const job = await this.#find(id, "due", options);
-    if (job === undefined) return false;
-    steps.check(job.keys.record, job.revision).check(job.keys.claim, null);
-    erase(vacate(steps, job.position), job.position);
-    return true;
+    checkId(id);
+    const steps = transaction.in(this.#store);
+    return await ("unwrap" in steps
+      ? cancelInAttempt(steps, id)
+      : cancelInTransaction(this.#store, steps, id, options));
   }
 
   #continue(transaction: AnyTransaction | AnyAttempt): QueueSteps {
@@ -253,9 +252,7 @@ export class Queue<In = unknown, Out = In> {
     checkId(id);
     // Start over if the job moves between the two requests, for example because an attempt has failed.
     for (let tried: string | undefined; ;) {
-      const position = parseRecord(
-        await this.#store.getEntry(prefixes.records + id, options),
-      )?.position;
+      const position = parseRecord(await this.#store.get(prefixes.records + id, options))?.position;
       if (position === undefined || position === tried) return undefined;
       const found = await this.#read(position, options);
       if (found) return { ...found.job, state: found.state };
@@ -278,7 +275,7 @@ export class Queue<In = unknown, Out = In> {
 
   /** Enqueues a dead letter again, and resets its attempts. Returns false if there is none with this ID. */
   async retry(id: string, options?: CallOptions): Promise<boolean> {
-    const job = await this.#find(id, "dead", options);
+    const job = await this.#findDead(id, options);
     if (job === undefined) return false;
     const steps = this.#store.transaction().check(job.keys.record, job.revision);
     return (await this.#schedule(steps.delete(job.keys.dead), id, 0).commit(options)).ok;
@@ -286,7 +283,7 @@ export class Queue<In = unknown, Out = In> {
 
   /** Deletes a dead letter. Returns false if there is none with this ID. */
   async discard(id: string, options?: CallOptions): Promise<boolean> {
-    const job = await this.#find(id, "dead", options);
+    const job = await this.#findDead(id, options);
     if (job === undefined) return false;
     const steps = this.#store.transaction().check(job.keys.record, job.revision);
     return (await erase(steps.delete(job.keys.dead), job.position).commit(options)).ok;
@@ -300,7 +297,7 @@ export class Queue<In = unknown, Out = In> {
     const keys = getKeys(position);
     const steps = this.#store.transaction().read(keys.message).read(keys.record).read(keys.claim);
     const [message, stored, claim, dead] = (await steps.read(keys.dead).commit(options)).reads;
-    const record = parseRecord(stored);
+    const record = parseRecord(stored?.value);
     if (message === undefined || record?.position !== position) return undefined;
     const job = describeJob(record, message.value);
     if (dead !== undefined) return { job, state: "dead" };
@@ -308,16 +305,12 @@ export class Queue<In = unknown, Out = In> {
     return { job: { ...job, dueMs: getTime(position) }, state: claim ? "active" : unclaimed };
   }
 
-  /** Looks up an unclaimed job. It stays at its position for as long as its record has the returned revision. */
-  async #find(id: string, index: "due" | "dead", options: CallOptions | undefined) {
+  async #findDead(id: string, options: CallOptions | undefined) {
     checkId(id);
-    const entry = await this.#store.getEntry(prefixes.records + id, options);
-    const position = parseRecord(entry)?.position;
-    if (position === undefined) return undefined;
-    const keys = getKeys(position);
-    const [indexed, claim] = await this.#store.getMany([keys[index], keys.claim], options);
-    if (indexed === undefined || claim !== undefined) return undefined;
-    return { position, keys, revision: entry!.revision };
+    const job = await findJob(this.#store, id, options);
+    if (job.state !== "dead") return undefined;
+    const { position } = job.record;
+    return { position, keys: getKeys(position), revision: job.revision };
   }
 
   #schedule(steps: QueueSteps, id: string, delayMs: number): QueueSteps {

@@ -2,8 +2,7 @@ import { anyAborted } from "../../../lib/abortListeners.js";
 import { sleep, yieldToEventLoop } from "../../../lib/timers.js";
 import { summarize } from "../../../lib/warnings.js";
 import { checkInteger } from "../../checks.js";
-import { invalidArgument } from "../../clerkError.js";
-import type { CallOptions, Lease, Transaction, TransactionResult } from "../../index.js";
+import type { Lease } from "../../index.js";
 import { processStalled, renewalsFailed } from "../../locks/expiryCauses.js";
 import { defaultRunTimeoutMs, startRun, type Run } from "../run.js";
 import {
@@ -17,6 +16,7 @@ import {
 } from "../task.js";
 import { Backlog, postponeMs } from "./backlog.js";
 import { Claim, isFull, unlessFull, unmark } from "./claim.js";
+import { Delivery, type Job } from "./delivery.js";
 import { decideFate, isExhausted } from "./fate.js";
 import {
   createPosition,
@@ -55,37 +55,6 @@ export interface WorkOptions extends LeasedTaskOptions {
   readonly stopTimeoutMs?: number | undefined;
 }
 
-/** One delivery of a message. */
-export interface Job<Message> {
-  /** The job's ID. It is the same in each attempt, so it can serve as an idempotency key. */
-  readonly id: string;
-  /** What was enqueued. */
-  readonly message: Message;
-  /** The number of this attempt, starting at 1. */
-  readonly attempt: number;
-  /**
-   * Aborted when the run exceeds `timeoutMs`, when `stop` has waited for `stopTimeoutMs`, or when the worker loses its
-   * lease. A paused process notices the loss only when it resumes. If a handler has read this property, and
-   * returns after the abort without a successful `commit`, it may have given up, so it counts as having thrown.
-   */
-  readonly signal: AbortSignal;
-  /**
-   * Commits a transaction together with the job's acknowledgment, so its operations take effect exactly once. `ok` is
-   * false if one of its checks fails, if the run has timed out, if `stop` has given up waiting for it, or if the job has
-   * passed to another worker. If the handler then returns without a successful commit, the attempt has failed. The
-   * transaction's `otherwise` branch must not write.
-   *
-   * ```ts
-   * await job.commit(clerk.transaction().add("sent", 1));
-   * ```
-   */
-  commit<In, Out, Reads extends readonly unknown[], Others extends readonly unknown[]>(
-    this: void,
-    transaction: Transaction<In, Out, Reads, Others>,
-    options?: CallOptions,
-  ): Promise<TransactionResult<Reads, Others>>;
-}
-
 export const workOptionNames = {
   ttlMs: true,
   concurrency: true,
@@ -99,9 +68,6 @@ export const workOptionNames = {
 const maxDoublings = 12;
 const maxContention = 256;
 const deadLetterText = ` is now a dead letter (retry it with queue.retry(id) or "npx mprpc-raft queue retry")`;
-const returnedAfterAbortText =
-  "the handler returned after job.signal was aborted, which counts as a throw. " +
-  "To mark a job as finished, call job.commit(clerk.transaction()). If the lease has expired, raise ttlMs";
 
 export function resolveWorkOptions(options: WorkOptions) {
   const { concurrency = 1, maxAttempts = 20, maxLosses = 2, backoffMs = 1_000, ttlMs } = options;
@@ -122,9 +88,6 @@ interface WorkerConfig<Message> extends ReturnType<typeof resolveWorkOptions> {
   readonly handler: (job: Job<Message>) => unknown;
   readonly decode: (message: string) => Message;
 }
-
-/** The results of a run's calls of `job.commit`. They never reject. */
-type Commits = Promise<{ readonly ok: boolean; readonly error?: unknown }>[];
 
 export class Worker<Message> {
   readonly #config: WorkerConfig<Message>;
@@ -262,20 +225,17 @@ export class Worker<Message> {
     const { record, lease } = claim;
     if (record.losses > 0 && isExhausted(record, this.#config))
       return this.#bury(claim, record, record.error);
-    const commits: Commits = [];
-    const run = await this.#start(claim, commits);
+    const delivery = new Delivery(claim);
+    const run = await this.#start(claim, delivery);
     if (run === undefined) return claim.release();
     const outcome = await run.outcome;
-    const rejected =
-      outcome.status === "threw"
-        ? (await Promise.all(commits)).find(({ error }) => isFull(error))
-        : undefined;
+    const lackOfSpace = outcome.status === "threw" ? await delivery.findLackOfSpace() : undefined;
     const report = {
       outcome,
       hasStalled: getCause(lease) === processStalled,
       wasInterrupted: lease.signal.aborted || this.#interrupt.signal.aborted,
       isSuspect: this.#suspects.has(record.position),
-      lackedSpace: rejected !== undefined,
+      lackedSpace: lackOfSpace !== undefined,
     };
     // Free the slot now, so that the next claim shares a request with the write below.
     this.#config.store.cork();
@@ -285,13 +245,13 @@ export class Worker<Message> {
     if ("error" in outcome && fate !== "dead") this.#report(claim, outcome.error);
     switch (fate) {
       case "finished":
-        return commits.length === 0 ? claim.acknowledge() : undefined;
+        return delivery.isAcknowledged ? undefined : claim.acknowledge();
       case "retried":
         return this.#retry(claim, charge(record, outcome.error));
       case "dead":
         return this.#bury(claim, charge(record, outcome.error), outcome.error);
       case "postponed":
-        throw rejected!.error;
+        throw lackOfSpace;
       case "lost":
         claim.hasUncountedLoss = true;
         return claim.release();
@@ -305,14 +265,15 @@ export class Worker<Message> {
    * of CPU-bound handlers.
    * Returns undefined if the job must not start here any more.
    */
-  #start(claim: Claim, commits: Commits): Promise<Run | undefined> {
-    const { namespace, task, timeoutMs } = this.#config;
+  #start(claim: Claim, delivery: Delivery): Promise<Run | undefined> {
+    const { namespace, task, timeoutMs, handler, decode } = this.#config;
     const turn = this.#lastTurn.then(async () => {
       await claim.lease.awaitDueRenewal(task.signal);
       if (!this.#mayStart(claim)) return undefined;
       const limits = { signal: this.#interrupt.signal, clock: namespace.clock, timeoutMs };
       const run = startRun(
-        (signal, overdue) => this.#callHandler(claim, signal, overdue, commits),
+        (signal, overdue) =>
+          delivery.callHandler(handler, decode(claim.message.value), signal, overdue),
         limits,
       );
       this.#runs.set(run, claim.record.position);
@@ -325,43 +286,6 @@ export class Worker<Message> {
 
   #mayStart({ lease }: Claim): boolean {
     return !this.#config.task.signal.aborted && !lease.signal.aborted;
-  }
-
-  async #callHandler(
-    claim: Claim,
-    signal: AbortSignal,
-    overdue: AbortSignal,
-    commits: Commits,
-  ): Promise<void> {
-    const { handler, decode } = this.#config;
-    let hasUsedSignal = false;
-    await handler({
-      id: getId(claim.record.position),
-      message: decode(claim.message.value),
-      attempt: claim.record.attempts + 1,
-      get signal() {
-        // The expiry timer may be late. Reading the lease's signal checks for expiry right now.
-        void claim.lease.signal;
-        hasUsedSignal = true;
-        return signal;
-      },
-      commit: (transaction, options) => {
-        if (transaction.writesOtherwise)
-          throw invalidArgument(
-            "job.commit can't apply the writes in `otherwise` exactly once: remove them",
-          );
-        claim.acknowledgeIn(transaction).unlessOverdue(overdue);
-        const result = transaction.commit(options);
-        commits.push(result.catch((error: unknown) => ({ ok: false, error })));
-        return result;
-      },
-    });
-    // A handler that gave up looks like one that has just finished. A job may run twice, but must never be lost.
-    if (hasUsedSignal && signal.aborted && commits.length === 0)
-      throw new Error(returnedAfterAbortText, { cause: signal.reason });
-    const results = await Promise.all(commits);
-    if (results.length > 0 && !results.some(({ ok }) => ok))
-      throw new Error("the job's transaction was not committed", { cause: results[0]!.error });
   }
 
   async #retry(claim: Claim, record: JobRecord): Promise<void> {
