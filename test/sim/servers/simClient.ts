@@ -334,6 +334,12 @@ export class SimClient {
     return watcher;
   }
 
+  /** Calls `task` in the client's process. */
+  use(task: (clerk: Clerk) => Promise<void>): Promise<void> {
+    this.#context.sockets?.enter(this.#process);
+    return task(this.#clerk);
+  }
+
   endLease(): Promise<boolean> {
     return this.#attempt("end lease", () => this.#store.endLease());
   }
