@@ -139,7 +139,7 @@ export class TransactionAttempt<In = string | Uint8Array, Out = DefaultOut<In>> 
   /**
    * Sets `key` to `value`. If the function has read `key`, this keeps the fields that the schema doesn't know, as
    * `update` does.
-   * @throws ClerkError INVALID_ARGUMENT if a read has found `key` with a TTL or a lease, unless `settings` has `keepTtl`
+   * @throws ClerkError INVALID_ARGUMENT if any read, even `has` or `count`, has found `key` with a TTL or a lease, unless `settings` has `keepTtl`
    *   (true or false), `ttlMs` or `lease`. A key that was not read loses its expiry, as with any `put`.
    */
   put(key: Key, value: In, settings?: PutSettings): this {
@@ -238,6 +238,7 @@ function hideRevisions<Entry extends object>(entry: Entry, key: Uint8Array): Ent
   const get = (): never => {
     throw lacksRevisions(key);
   };
-  const fields = { revision: { get }, createRevision: { get }, version: { get } };
-  return Object.defineProperties(entry, fields);
+  // Spreading or serializing the entry, perhaps after the commit, must not throw.
+  const field = { get, enumerable: false };
+  return Object.defineProperties(entry, { revision: field, createRevision: field, version: field });
 }

@@ -1,11 +1,13 @@
 /** Lets the reads of an attempt see its earlier writes, by replaying them as the state machine will. */
 
+import { findFirst } from "../../lib/binarySearch.js";
 import { noBytes, toLatin1 } from "../../lib/bytes.js";
 import { quoteKey } from "../../lib/escape.js";
 import { addInteger } from "../../proto/decimal.js";
 import {
   areOverlapping,
   includesKey,
+  isBeforeEnd,
   OperationKind,
   type KvEntry,
   type KvOperation,
@@ -29,6 +31,9 @@ export class OwnWrites {
   readonly #operations: readonly Init<KvOperation>[];
   readonly #byKey = new Map<string, OwnWrite[]>();
   readonly #rangeDeletes: OwnWrite[] = [];
+  /** The keys of `#byKey`. They are sorted only when a range is read. */
+  readonly #sortedNames: string[] = [];
+  readonly #newNames: string[] = [];
   #indexedOperations = 0;
   #count = 0;
 
@@ -56,13 +61,16 @@ export class OwnWrites {
     return writes.filter(({ order }) => order < mark).sort((a, b) => a.order - b.order);
   }
 
-  /** Returns the keys in `parts` that are written by name, in no particular order. */
+  /** Returns the keys in `parts` that are written by name. */
   listKeys(parts: readonly Range[], mark: number): Uint8Array[] {
+    const names = this.#sortNames();
     const keys: Uint8Array[] = [];
-    for (const [first] of this.#byKey.values()) {
-      const { key, order } = first!;
-      if (order < mark && parts.some((part) => includesKey(part, key))) keys.push(key);
-    }
+    for (const part of parts)
+      for (let at = findName(names, toLatin1(part.key)); at < names.length; at++) {
+        const { key, order } = this.#byKey.get(names[at]!)![0]!;
+        if (!isBeforeEnd(key, part)) break;
+        if (order < mark) keys.push(key);
+      }
     return keys;
   }
 
@@ -85,9 +93,21 @@ export class OwnWrites {
     if (end.length > 0) return void this.#rangeDeletes.push(write);
     const name = toLatin1(key);
     const earlier = this.#byKey.get(name);
-    if (earlier === undefined) this.#byKey.set(name, [write]);
-    else earlier.push(write);
+    if (earlier !== undefined) return void earlier.push(write);
+    this.#byKey.set(name, [write]);
+    this.#newNames.push(name);
   }
+
+  #sortNames(): readonly string[] {
+    const names = this.#sortedNames;
+    for (const name of this.#newNames.splice(0)) names.splice(findName(names, name), 0, name);
+    return names;
+  }
+}
+
+/** Returns the index of the first name that is not less than `name`. Latin-1 text sorts like its bytes. */
+function findName(names: readonly string[], name: string): number {
+  return findFirst(0, names.length, (at) => names[at]! >= name);
 }
 
 /** Whether the key's state after `writes` depends on its stored entry. */

@@ -17,6 +17,10 @@ import { StoreModel } from "../support/storeModel.js";
 import { getFailure } from "./harness.js";
 import { OneUser } from "./oneUser.js";
 
+/** The survey never ends, so a call times out during it, however slow the machine is. */
+const setTimer: typeof realEnvironment.setTimer = (ms, callback) =>
+  realEnvironment.setTimer(ms === maxSurveyMs ? 1e6 : ms, callback);
+
 const login = { user: "alice", password: "secret" };
 const [ours, other, third] = [createClusterId(), createClusterId(), createClusterId()];
 const toAddress = (port: number) => `127.0.0.1:${port}`;
@@ -137,9 +141,6 @@ describe.each<ClerkSettings>([{}, { login }])("a new Clerk with the settings %j"
     async (method) => {
       const [a] = await fivePorts();
       const [, silent] = await Promise.all([serve(ours, [a]), serveSilence()]);
-      // The survey never ends, so the call times out during it, however slow the machine is.
-      const setTimer: typeof realEnvironment.setTimer = (ms, callback) =>
-        realEnvironment.setTimer(ms === maxSurveyMs ? 1e6 : ms, callback);
       const environment = { ...realEnvironment, setTimer };
       const clerk = connect([a, silent.port], { environment, silenceMs: Infinity });
       const call = (timeoutMs: number) =>

@@ -172,7 +172,11 @@ describe("on a real node", () => {
 
   it("requires a choice of expiry from a put that overtakes the read of its key", async () => {
     await numbers.put("a", 1, { ttlMs: 3_600_000 });
-    const call = numbers.transact((tx) => Promise.all([tx.get("a"), tx.put("a", 2)]));
+    const call = numbers.transact((tx) => {
+      const read = tx.get("a");
+      tx.put("a", 2);
+      return read;
+    });
     await expect(call).rejects.toThrow("{ keepTtl: true }");
   });
 

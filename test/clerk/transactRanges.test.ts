@@ -1,7 +1,8 @@
 import fc from "fast-check";
-import { afterAll, beforeAll, beforeEach, expect, it } from "vitest";
+import { afterAll, beforeAll, beforeEach, expect, test } from "vitest";
 import { z } from "zod";
 import { bytes, type Clerk, type Namespace, type TransactionAttempt } from "../../clerk/index.js";
+import { closeAfterTest } from "../support/fixtures.js";
 import { InProcessCluster } from "../support/inProcessCluster.js";
 import { getFailure } from "./harness.js";
 
@@ -31,7 +32,7 @@ const ofNames = ["insert first", "insert last", "delete first", "delete last"];
 const all = Object.keys(changes).slice(0, -1);
 const at = (end: string) => all.filter((name) => name.endsWith(end));
 
-it.each<[string, Read, string[]]>([
+test.each<[string, Read, string[]]>([
   ["list", (tx) => tx.list(range).toArray(), all],
   ["a loop that ends early", (tx) => tx.list(range).next(), all],
   ["a limit that is not reached", (tx) => tx.list(range, { limit: 4 }).toArray(), all],
@@ -74,7 +75,7 @@ it.each<[string, Read, string[]]>([
   expect(conflicts).toEqual(expected);
 });
 
-it("reads a range at the revision of the first read", async () => {
+test("reads a range at the revision of the first read", async () => {
   const count = await app.transact(async (tx) => {
     await tx.has("a");
     await app.put("b", "");
@@ -83,7 +84,7 @@ it("reads a range at the revision of the first read", async () => {
   expect(count).toBe(0);
 });
 
-it("a limit on a count admits no more than that", async () => {
+test("a limit on a count admits no more than that", async () => {
   const callers = [clerk, cluster.clerk()].map((it) => it.namespace(`${tests}/`));
   const admit = (_: unknown, id: number) =>
     callers[id % 2]!.transact(async (tx) => {
@@ -93,7 +94,7 @@ it("a limit on a count admits no more than that", async () => {
   expect(await app.count(range)).toBe(5);
 });
 
-it("reads match the result of committing the writes before them", async () => {
+test("reads match the result of committing the writes before them", async () => {
   // These keys lie on both sides of the reserved ones, and include the two that are special as the end of a range.
   const key = fc.constantFrom("", "\0", "\0\0", "!", "a", "a\0", "ab", "b", "c");
   const end = key.filter((it) => it !== "" && it !== "\0");
@@ -119,8 +120,7 @@ it("reads match the result of committing the writes before them", async () => {
     fc.tuple(fc.constant("delete"), key),
     fc.tuple(fc.constant("deleteRange"), keyRange),
   );
-  const own = await InProcessCluster.start(1);
-  const store = own.clerk();
+  const store = closeAfterTest(await InProcessCluster.start(1)).clerk();
   const property = fc.asyncProperty(
     fc.array(key),
     fc.array(write, { maxLength: 6 }),
@@ -132,7 +132,7 @@ it("reads match the result of committing the writes before them", async () => {
       const read = async (from: Namespace | TransactionAttempt) => {
         const source = from as Namespace;
         const list = source.list(part, options).toArray();
-        const listed = list.then((it) => it.map(({ key, value, ttlMs }) => [key, value, !ttlMs]));
+        const listed = list.then((it) => it.map((entry) => [entry.key, entry.value, !entry.ttlMs]));
         return Promise.all([source.get(one), source.has(one), source.count(part), listed]);
       };
       const seen = await store.transact((tx) => {
@@ -142,10 +142,10 @@ it("reads match the result of committing the writes before them", async () => {
       expect(seen).toEqual(await read(store));
     },
   );
-  await fc.assert(property, { numRuns: 400 }).finally(() => own.close());
+  await fc.assert(property, { numRuns: 400 });
 });
 
-it("a read doesn't see the writes that follow its call", async () => {
+test("a read doesn't see the writes that follow its call", async () => {
   await app.transaction().put("a", "1").commit();
   const seen = await app.transact(async (tx) => {
     tx.put("b", "1");
@@ -156,7 +156,7 @@ it("a read doesn't see the writes that follow its call", async () => {
   expect(seen).toEqual(["1", false, 2, ["1"], ["a", "b"]]);
 });
 
-it("merges its writes into a list of several pages", async () => {
+test("merges its writes into a list of several pages", async () => {
   const names = Array.from({ length: 300 }, (_, index) => `${100 + index}`);
   await Promise.all(names.map((name) => app.put(name, "x".repeat(20_000))));
   const keys = await app.transact(async (tx) => {
@@ -166,24 +166,25 @@ it("merges its writes into a list of several pages", async () => {
   expect(keys).toEqual(names.slice(0, 299).map((name) => `${name}+`));
 });
 
-it("a written entry has a value of its own, and no revisions", async () => {
+test("a written entry has a value of its own, and no revisions", async () => {
   const raw = app.withCodec(bytes);
   await raw.transact(async (tx) => {
     const [entry] = await tx.put("a", Buffer.alloc(100_000)).list().toArray();
     entry!.value.fill(1);
+    expect({ ...entry }).toMatchObject({ key: "a" });
     for (const field of ["revision", "createRevision", "version"] as const)
       expect(() => entry![field]).toThrow("has no revision until the commit");
   });
   expect((await raw.get("a"))!.includes(1)).toBe(false);
 });
 
-it("a read after an add fails as the commit would", async () => {
+test("a read after an add fails as the commit would", async () => {
   await app.put("a", "text");
   const error = await getFailure(app.transact((tx) => tx.add("a", 1).get("a")));
   expect(error.code).toBe("NOT_A_NUMBER");
 });
 
-it("a listed value keeps its unknown fields, also when it is written twice", async () => {
+test("a listed value keeps its unknown fields, also when it is written twice", async () => {
   const items = app.json("", z.object({ n: z.number() }));
   await app.put("a", '{"n":1,"note":"x"}');
   await items.transact(async (tx) => {
@@ -194,7 +195,7 @@ it("a listed value keeps its unknown fields, also when it is written twice", asy
   expect(await app.get("a")).toBe('{"n":3,"note":"x"}');
 });
 
-it("a range of any size can be read, but a commit names the limit of its checks", async () => {
+test("a range of any size can be read, but a commit names the limit of its checks", async () => {
   for (const part of ["a", "b"]) {
     const steps = app.transaction();
     for (let index = 0; index < 4_500; index++) steps.put(`${part}${index}`, "");
@@ -210,7 +211,7 @@ it("a range of any size can be read, but a commit names the limit of its checks"
   expect(await app.count()).toBe(5_000);
 });
 
-it("a list can't be started after the function has returned", async () => {
+test("a list can't be started after the function has returned", async () => {
   const list = await app.transact((tx) => tx.list());
   await expect(list.toArray()).rejects.toThrow("the transaction has ended");
 });

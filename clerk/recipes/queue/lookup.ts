@@ -1,5 +1,6 @@
 /** Finds a job by its ID, to cancel or replace it. */
 
+import { isPromise } from "node:util/types";
 import { formatValue } from "../../../lib/errors.js";
 import { ClerkError, invalidArgument } from "../../clerkError.js";
 import type { CallOptions, TransactionAttempt } from "../../index.js";
@@ -101,7 +102,7 @@ async function lookUp(
 ): Promise<boolean> {
   const key = prefixes.messages + id;
   let lookup = steps.getLookup(key);
-  if (!(lookup instanceof Promise)) {
+  if (!isPromise(lookup)) {
     lookup = cancel().then(
       (result) => (steps.setLookup(key, result), result),
       (error: unknown) => (steps.setLookup(key, "unchecked"), Promise.reject(error)),
@@ -120,7 +121,7 @@ export function prepareReplacement(steps: QueueSteps, id: string): void {
   const lookup = steps.getLookup(key);
   if (lookup === undefined) return;
   const job = `the job ${formatValue(id)}`;
-  if (lookup instanceof Promise) throw invalidArgument(`await cancelIn of ${job} before enqueueIn`);
+  if (isPromise(lookup)) throw invalidArgument(`await cancelIn of ${job} before enqueueIn`);
   if (lookup === "active")
     throw new ClerkError("JOB_EXISTS", `${job} is running: use another ID, or try again later`);
   if (lookup === "dead")

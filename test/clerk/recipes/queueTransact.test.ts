@@ -1,3 +1,4 @@
+import { once } from "node:events";
 import { describe, expect, test } from "vitest";
 import type { Clerk, Transaction, TransactionAttempt } from "../../../clerk/index.js";
 import { Queue, UnrecoverableError, type Job } from "../../../clerk/recipes/index.js";
@@ -11,7 +12,7 @@ async function open() {
     eventually(`the state ${state}`, async () => (await queue.get("a"))?.state === state);
   /** Claims the job, and keeps it. */
   const claim = async () => {
-    queue.work(({ signal }) => new Promise((end) => (signal.onabort = end)), { onError() {} });
+    queue.work(({ signal }) => once(signal, "abort"), { onError() {} });
     await waitFor("active");
   };
   return { clerk, queue, waitFor, claim };

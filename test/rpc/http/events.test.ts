@@ -24,7 +24,7 @@ test("an RpcError among server-sent events counts as thrown", async () => {
 });
 
 test("an RpcError that a page returns counts as thrown", async () => {
-  const page = () => new RpcError(RpcStatus.NOT_FOUND, "no such feed");
-  const { url } = await start({}, { pages: { "/feed": page } });
+  const error = new RpcError(RpcStatus.NOT_FOUND, "no such feed");
+  const { url } = await start({}, { pages: { "/feed": () => error } });
   expect(await requestHttp(`${url}/feed`)).toMatchObject({ status: 404, text: "no such feed\n" });
 });
