@@ -12,10 +12,12 @@ export {
   type EnqueueOptions,
   type JobState,
   type JobStatus,
+  type PauseOptions,
   type QueueCounts,
 } from "./queue/queue.js";
-export type { JobInfo } from "./queue/keys.js";
-export { UnrecoverableError } from "./queue/fate.js";
+export type { JobInfo, Priority, WorkerInfo } from "./queue/keys.js";
+export type { RateLimit } from "./queue/gate.js";
+export { PostponeError, UnrecoverableError } from "./queue/fate.js";
 export type { Job } from "./queue/delivery.js";
 export type { WorkOptions } from "./queue/worker.js";
 export { register } from "./register.js";

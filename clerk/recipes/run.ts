@@ -27,12 +27,15 @@ export interface Run {
   abandon(): void;
 }
 
+/** Node.js creates a controller's signal when it is first read, which is costly, and which most code never does. */
+export type LazySignal = Pick<AbortController, "signal">;
+
 /**
  * Calls `code` synchronously with a new signal, which follows `limits.signal` until the outcome is known.
  * `overdue` is aborted when the run times out or is abandoned, and fences its transactions.
  */
 export function startRun(
-  code: (signal: AbortSignal, overdue: AbortSignal) => unknown,
+  code: (run: LazySignal, overdue: LazySignal) => unknown,
   limits: RunLimits,
 ): Run {
   const { signal: parent, clock, timeoutMs } = limits;
@@ -60,7 +63,7 @@ export function startRun(
     cancelTimer?.();
     stopListeningToAbort(parent, link);
   });
-  const finished = new Promise((resolve) => resolve(code(controller.signal, overdue.signal))).then(
+  const finished = new Promise((resolve) => resolve(code(controller, overdue))).then(
     () => settle({ status: "returned" }),
     (error: unknown) => settle({ status: "threw", error }),
   );

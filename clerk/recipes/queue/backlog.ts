@@ -6,15 +6,20 @@
  *
  * The watch reports the jobs of all workers, which is wasted on a worker that is busy anyway. Such a worker stops its
  * watch, and takes its jobs from a `Share`. It resumes the watch when few jobs are left, so it never idles without one.
+ * Only the highest priority with due jobs is shared. A few urgent jobs thus resume the watch, and don't wait in the share
+ * of a worker that has no free slot.
  */
 
+import type { KeyValue } from "../../index.js";
 import {
-  getRanges,
+  getDueRanges,
+  getLanes,
+  getPriority,
   getTime,
   isDelayed,
-  lanes,
   parsePosition,
   prefixes,
+  priorities,
   type QueueStore,
 } from "./keys.js";
 import { mergeLanes, Share } from "./share.js";
@@ -27,8 +32,6 @@ const maxRivalClaims = 64;
 const minSharedJobs = 64;
 /** A share is read together with all claims, so the watch continues while there are more than this many. */
 const maxSharedClaims = 2_048;
-/** How long a worker skips a job that it has returned, for example because a full store could not record its failure. */
-export const postponeMs = 2_000;
 
 interface Lane {
   readonly name: string;
@@ -36,6 +39,12 @@ interface Lane {
   positions: string[];
   /** The positions from this one on are only in the store. Undefined if all are loaded. */
   unloadedFrom: string | undefined;
+}
+
+interface SkippedJob {
+  readonly position: string;
+  readonly sinceMs: number;
+  readonly untilMs: number;
 }
 
 /** A job to claim, or only the time at which the next one is due. */
@@ -49,10 +58,13 @@ export class Backlog {
   readonly #workerKey: string;
   readonly #limits: { signal: AbortSignal; timeoutMs: number };
   readonly #own: ReadonlyMap<string, unknown>;
-  #lanes = createLanes();
+  /** The lanes of each priority, highest first. */
+  #levels = createLevels();
   readonly #claimed = new Set<string>();
-  /** Maps each job that this worker skips for now to the start of that wait, earliest first. No lane holds them. */
-  readonly #postponed = new Map<string, number>();
+  /** The jobs that this worker skips for now, by position. No lane holds them. */
+  readonly #skipped = new Map<string, SkippedJob>();
+  /** The same jobs, by the end of their wait. */
+  readonly #skippedInOrder: SkippedJob[] = [];
   #rivalClaims = 0;
   /** Set while the watch is stopped. The lanes are then outdated. */
   #unwatched: { readonly share: Share; readonly resume: (from: number) => void } | undefined;
@@ -104,15 +116,21 @@ export class Backlog {
    */
   async peek(nowMs: number, spread: number): Promise<Next> {
     let next = (await this.#takeShared(nowMs)) ?? (await this.#peekLanes(nowMs, spread));
-    for (const [position, sinceMs] of this.#postponed) {
+    // Whatever its priority, a skipped job follows all older ones. Otherwise, failing jobs could keep a full store from draining.
+    for (const { position, sinceMs, untilMs } of this.#skippedInOrder) {
       // If `sinceMs` is in the future, the clock was set back. End the wait now, because it could otherwise be very long.
-      const dueMs = sinceMs > nowMs ? nowMs : sinceMs + postponeMs;
+      const dueMs = sinceMs > nowMs ? nowMs : untilMs;
       if (dueMs >= next.dueMs) break;
       if (this.#isFree(position)) next = { position, dueMs };
     }
     if (next.dueMs <= nowMs) return next;
-    this.#rivalClaims = 0;
+    this.markIdle();
     return { dueMs: next.dueMs };
+  }
+
+  /** A worker that is waiting anyway keeps its watch. */
+  markIdle(): void {
+    this.#rivalClaims = 0;
   }
 
   readonly #isFree = (position: string): boolean =>
@@ -130,7 +148,7 @@ export class Backlog {
       if (isShared && head.length >= minSharedJobs) share.assign(head, rank, workers.length, nowMs);
       else {
         this.#unwatched = undefined;
-        this.#lanes = createLanes();
+        this.#levels = createLevels();
         resume(revision + 1);
       }
     }
@@ -142,37 +160,50 @@ export class Backlog {
     // Claimed jobs are read too. Many of them must not leave each worker with a tiny share.
     const wanted = Math.max(maxLoadedJobs, 2 * this.#claimed.size);
     const page = { limit: wanted + this.#claimed.size };
-    const [immediate, scheduled] = getRanges(prefixes.due, nowMs).due;
-    const { revision, reads } = await this.#store
-      .transaction()
-      .readRange({ prefix: prefixes.claims })
-      .readRange({ prefix: prefixes.workers })
-      .readRange(immediate!, page)
-      .readRange(scheduled!, page)
-      .commit(this.#limits);
-    const [claims = [], workers = [], ...pages] = reads;
+    const steps = this.#store.transaction();
+    steps.readRange({ prefix: prefixes.claims }).readRange({ prefix: prefixes.workers });
+    for (const range of getDueRanges(prefixes.due, nowMs)) steps.readRange(range, page);
+    const { revision, reads } = await steps.commit(this.#limits);
+    const [claims = [], workers = [], ...pages] = reads as readonly KeyValue<string>[][];
     this.reset(claims);
     const isWanted = (position: string | undefined): position is string =>
-      position !== undefined && this.#isFree(position) && !this.#postponed.has(position);
+      position !== undefined && this.#isFree(position) && !this.#skipped.has(position);
     const free = pages.map((jobs) => jobs.map(({ key }) => parsePosition(key)).filter(isWanted));
-    return { revision, workers, head: mergeLanes(free).slice(0, wanted) };
+    const top = free.flat()[0];
+    const level = free.filter(([first]) => first && getPriority(first) === getPriority(top!));
+    return { revision, workers, head: mergeLanes(level).slice(0, wanted) };
   }
 
   async #peekLanes(nowMs: number, spread: number): Promise<Next> {
-    const isFree = this.#isFree;
+    while (this.#levels.some((lanes) => lanes.some(this.#needsLoad)))
+      await Promise.all(
+        this.#levels
+          .flat()
+          .filter(this.#needsLoad)
+          .map((lane) => this.#load(lane)),
+      );
     let next: Next = { dueMs: Infinity };
-    for (const lane of this.#lanes) {
-      while (lane.unloadedFrom !== undefined && !lane.positions.some(isFree))
-        await this.#load(lane);
-      const oldest = lane.positions.find(isFree);
-      if (oldest === undefined) continue;
-      const dueMs = Math.min(getTime(oldest), isDelayed(oldest, nowMs) ? Infinity : nowMs);
-      const head = lane.positions.slice(0, this.#claimed.size + spread);
-      const choices = head.filter((it) => isFree(it) && !isDelayed(it, nowMs)).slice(0, spread);
-      const position = choices[Math.floor(Math.random() * choices.length)] ?? oldest;
-      if (dueMs < next.dueMs) next = { position, dueMs };
+    for (const lanes of this.#levels) {
+      for (const lane of lanes) {
+        const oldest = lane.positions.find(this.#isFree);
+        if (oldest === undefined) continue;
+        const dueMs = Math.min(getTime(oldest), isDelayed(oldest, nowMs) ? Infinity : nowMs);
+        if (dueMs >= next.dueMs) continue;
+        next = { position: (spread > 1 && this.#pick(lane, nowMs, spread)) || oldest, dueMs };
+      }
+      if (next.dueMs <= nowMs) break;
     }
     return next;
+  }
+
+  readonly #needsLoad = ({ unloadedFrom, positions }: Lane): boolean =>
+    unloadedFrom !== undefined && !positions.some(this.#isFree);
+
+  /** Returns one of the `spread` oldest jobs of a lane that are free and due. */
+  #pick({ positions }: Lane, nowMs: number, spread: number): string | undefined {
+    const head = positions.slice(0, this.#claimed.size + spread);
+    const choices = head.filter((it) => this.#isFree(it) && !isDelayed(it, nowMs)).slice(0, spread);
+    return choices[Math.floor(Math.random() * choices.length)];
   }
 
   /** Called before a claim is sent. Whichever worker gets the job, the watch clears the mark when its claim ends. */
@@ -180,16 +211,25 @@ export class Backlog {
     this.#claimed.add(position);
   }
 
-  postpone(position: string, nowMs: number): void {
+  /** Called if the gate has stopped a claim, because no event will then clear the mark. */
+  unmarkClaimed(position: string): void {
+    this.#claimed.delete(position);
+  }
+
+  /** Avoids a job that this worker returns to its place, for example because a full store could not move it. */
+  skip(position: string, nowMs: number, durationMs: number): void {
     this.remove(position);
-    this.#postponed.set(position, nowMs);
+    const job = { position, sinceMs: nowMs, untilMs: nowMs + durationMs };
+    const before = this.#skippedInOrder.findLastIndex(({ untilMs }) => untilMs <= job.untilMs);
+    this.#skippedInOrder.splice(before + 1, 0, job);
+    this.#skipped.set(position, job);
   }
 
   remove(position: string): void {
-    const { positions } = this.#getLane(position);
-    if (positions.includes(position)) positions.splice(positions.indexOf(position), 1);
+    removeFrom(this.#findLane(position)?.positions ?? [], position);
     this.#claimed.delete(position);
-    this.#postponed.delete(position);
+    const skipped = this.#skipped.get(position);
+    if (this.#skipped.delete(position)) removeFrom(this.#skippedInOrder, skipped);
   }
 
   #apply(change: "put" | "delete", key: string): void {
@@ -203,8 +243,8 @@ export class Backlog {
   }
 
   #add(position: string): void {
-    const lane = this.#getLane(position);
-    if (isUnloaded(lane, position) || this.#postponed.has(position)) return;
+    const lane = this.#findLane(position);
+    if (lane === undefined || isUnloaded(lane, position) || this.#skipped.has(position)) return;
     const { positions } = lane;
     const before = positions.findLastIndex((it) => it <= position);
     if (positions[before] !== position) positions.splice(before + 1, 0, position);
@@ -218,7 +258,7 @@ export class Backlog {
     lane.unloadedFrom = undefined;
     const prefix = prefixes.due + lane.name;
     const options = { ...this.#limits, limit: maxLoadedJobs };
-    const page = await this.#store.namespace(prefix).list({ from }, options).toArray();
+    const page = await this.#store.namespace(Buffer.from(prefix)).list({ from }, options).toArray();
     for (const { key } of page) this.#apply("put", prefix + key);
     if (page.length < maxLoadedJobs) return;
     const last = lane.name + page.at(-1)!.key;
@@ -226,13 +266,22 @@ export class Backlog {
     lane.positions = lane.positions.filter((it) => !isUnloaded(lane, it));
   }
 
-  #getLane(position: string): Lane {
-    return this.#lanes.find(({ name }) => position.startsWith(name))!;
+  /** Returns undefined for an endless delay of 0.2.0, which is never due. */
+  #findLane(position: string): Lane | undefined {
+    const lanes = this.#levels[priorities.indexOf(getPriority(position))]!;
+    return lanes.find(({ name }) => position.startsWith(name));
   }
 }
 
-function createLanes(): Lane[] {
-  return Object.values(lanes).map((name) => ({ name, positions: [], unloadedFrom: name }));
+function createLevels(): Lane[][] {
+  return priorities.map((priority) =>
+    getLanes(priority).map((name) => ({ name, positions: [], unloadedFrom: name })),
+  );
+}
+
+function removeFrom<Item>(items: Item[], item: Item): void {
+  const at = items.indexOf(item);
+  if (at >= 0) items.splice(at, 1);
 }
 
 function isUnloaded({ unloadedFrom }: Lane, position: string): boolean {

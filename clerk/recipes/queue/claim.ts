@@ -9,8 +9,9 @@
 
 import { toHex } from "../../../lib/bytes.js";
 import { getErrorCode } from "../../../lib/errors.js";
-import type { KeyValue, Lease, Transaction } from "../../index.js";
+import type { KeyValue, Lease } from "../../index.js";
 import type { AnyTransaction } from "../task.js";
+import type { Gate } from "./gate.js";
 import {
   erase,
   getKeys,
@@ -26,48 +27,68 @@ const noTimeout = { timeoutMs: Infinity };
 
 type Entry = KeyValue<string>;
 
+/** A worker under one lease. */
+export interface Claimant {
+  readonly store: QueueStore;
+  readonly lease: Lease;
+  readonly gate: Gate;
+}
+
 export class Claim {
+  readonly store: QueueStore;
   readonly message: Entry;
   readonly lease: Lease;
   record: JobRecord;
   /** Whether an earlier run was lost, and the stored record does not count it yet. */
   hasUncountedLoss: boolean;
-  readonly #store: QueueStore;
+  /** The delay that the handler has asked for, if any. */
+  postponedMs: number | undefined;
   readonly #keys: ReturnType<typeof getKeys>;
   readonly #revision: number;
   #recordRevision: number | null;
 
-  /** Returns "taken" if another worker was faster, and "gone" if the position has no job any more. */
+  /**
+   * Returns "taken" if another worker was faster, "blocked" if the gate is closed, and "gone" if the position has no job
+   * any more.
+   */
   static async acquire(
-    store: QueueStore,
+    { store, lease, gate }: Claimant,
     position: string,
-    lease: Lease,
-  ): Promise<Claim | "taken" | "gone"> {
+    nowMs: number,
+  ): Promise<Claim | "taken" | "blocked" | "gone"> {
     const keys = getKeys(position);
     const begin = () =>
-      store
-        .transaction()
+      gate
+        .addChecks(store.transaction())
         .compare(keys.due, "version", ">", 0)
         .check(keys.claim, null)
-        .put(keys.claim, "", { lease });
-    const readJob = (steps: Transaction<string>) =>
+        .put(keys.claim, String(nowMs), { lease });
+    const readJob = (steps: QueueSteps, ok: boolean) => {
       steps.read(keys.claim).read(keys.message).read(keys.record).read(keys.started);
+      return gate.addReads(steps, ok);
+    };
     const limits = { ...noTimeout, signal: lease.signal };
     // The mark of a lost run stays until that loss is counted.
     const marked = begin().ifAbsent(keys.started, (steps) =>
       steps.put(keys.started, toHex(lease.id)),
     );
     const first = await unlessFull(
-      readJob(marked)
-        .otherwise((steps) => steps.read(keys.claim))
+      readJob(gate.addCount(marked), true)
+        .otherwise((steps) => void gate.addReads(steps.read(keys.claim), false))
         .commit(limits),
     );
-    // A full store has no space for the mark, but finishing the job may free some. An attempt that was sent before the
-    // store filled up may have succeeded, in which case this transaction finds the worker's own claim.
-    const { ok, reads } =
-      first === "full" ? await readJob(begin()).otherwise(readJob).commit(limits) : first;
-    const [held, message, record, started] = reads;
-    if (held === undefined) return "gone";
+    // A full store has no space for the mark or the counter, but finishing the job may free some. An attempt that was sent
+    // before the store filled up may have succeeded, in which case this transaction finds the worker's own claim.
+    const isCounted = first !== "full";
+    const { ok, revision, reads } = isCounted
+      ? first
+      : await readJob(begin(), true)
+          .otherwise((steps) => void readJob(steps, false))
+          .commit(limits);
+    const entries = [...reads] as (Entry | undefined)[];
+    const [held, message, record, started] = entries.splice(0, ok || !isCounted ? 4 : 1);
+    const isBlocked = gate.record({ ok, revision, entries, isCounted });
+    if (held === undefined) return isBlocked ? "blocked" : "gone";
     if (!ok && !(message && held.lease?.equals(lease.id))) return "taken";
     const claim = message && new Claim(store, position, lease, [held, message, record, started]);
     if (claim?.record.position === position) return claim;
@@ -86,7 +107,7 @@ export class Claim {
     this.record = parseRecord(record?.value) ?? { position, attempts: 0, losses: 0 };
     this.hasUncountedLoss = started !== undefined && started.value !== toHex(lease.id);
     this.lease = lease;
-    this.#store = store;
+    this.store = store;
     this.#keys = getKeys(position);
     this.#revision = held.revision;
     this.#recordRevision = record?.revision ?? null;
@@ -112,7 +133,7 @@ export class Claim {
   }
 
   async acknowledge(): Promise<void> {
-    await this.acknowledgeIn(this.#store.transaction()).commit(noTimeout);
+    await this.acknowledgeIn(this.store.transaction()).commit(noTimeout);
   }
 
   acknowledgeIn(transaction: AnyTransaction): QueueSteps {
@@ -134,9 +155,9 @@ export class Claim {
     return (await steps.commit(noTimeout)).ok;
   }
 
-  #fence(transaction: AnyTransaction = this.#store.transaction()): QueueSteps {
+  #fence(transaction: AnyTransaction = this.store.transaction()): QueueSteps {
     return transaction
-      .in(this.#store)
+      .in(this.store)
       .compare(this.#keys.claim, "revision", "<", this.#revision + 1)
       .check(this.#keys.record, this.#recordRevision);
   }

@@ -8,9 +8,11 @@ import type {
   TransactionAttempt,
   TransactionResult,
 } from "../../index.js";
-import type { AnyAttempt } from "../task.js";
+import type { LazySignal } from "../run.js";
+import type { AnyAttempt, AnyTransaction } from "../task.js";
 import { isFull, type Claim } from "./claim.js";
 import { getId } from "./keys.js";
+import { prepareAcknowledgment } from "./lookup.js";
 
 /** One delivery of a message. */
 export interface Job<Message> {
@@ -42,7 +44,7 @@ export interface Job<Message> {
    * Commits a transaction together with the job's acknowledgment, so its operations take effect exactly once. `ok` is
    * false if one of its checks fails, if the run has timed out, if `stop` has given up waiting for it, or if the job has
    * passed to another worker. If the handler then returns without a successful commit, the attempt has failed. The
-   * transaction's `otherwise` branch must not write.
+   * transaction's `otherwise` branch must not write. It must not enqueue this job's ID: throw a `PostponeError` instead.
    *
    * ```ts
    * await job.commit(clerk.transaction().add("sent", 1));
@@ -82,13 +84,13 @@ export class Delivery {
   async callHandler<Message>(
     handler: (job: Job<Message>) => unknown,
     message: Message,
-    signal: AbortSignal,
-    overdue: AbortSignal,
+    run: LazySignal,
+    overdue: LazySignal,
   ): Promise<void> {
     const claim = this.#claim;
     let hasUsedSignal = false;
     const commit = (steps: Transaction | AnyAttempt, options?: CallOptions) =>
-      this.#commit(steps, options, overdue);
+      this.#commit(steps, options, overdue.signal);
     await handler({
       id: getId(claim.record.position),
       message,
@@ -97,15 +99,15 @@ export class Delivery {
         // The expiry timer may be late. Reading the lease's signal checks for expiry right now.
         void claim.lease.signal;
         hasUsedSignal = true;
-        return signal;
+        return run.signal;
       },
       commit: commit as Job<Message>["commit"],
     });
-    const mayHaveGivenUp = hasUsedSignal && signal.aborted;
+    const mayHaveGivenUp = hasUsedSignal && run.signal.aborted;
     const results = this.#commits.length === 0 ? [] : await this.#awaitCommits();
     // A handler that gave up looks like one that has just finished. A job may run twice, but must never be lost.
     if (mayHaveGivenUp && results.length === 0)
-      throw new Error(returnedAfterAbortText, { cause: signal.reason });
+      throw new Error(returnedAfterAbortText, { cause: run.signal.reason });
     this.isAcknowledged = results.some(({ ok }) => ok);
     if (results.length > 0 && !this.isAcknowledged)
       throw new Error("the job's transaction was not committed", { cause: results[0]!.error });
@@ -131,7 +133,7 @@ export class Delivery {
       if (options !== undefined)
         throw invalidArgument("job.commit(tx) takes no options: pass them to transact");
       const attempt = steps as TransactionAttempt;
-      this.#claim.acknowledgeIn(attempt.unwrap()).unlessOverdue(overdue);
+      this.#acknowledgeIn(attempt.unwrap(), overdue);
       this.#commits.push(attempt.observe());
       return undefined;
     }
@@ -140,9 +142,15 @@ export class Delivery {
       throw invalidArgument(
         "job.commit can't apply the writes in `otherwise` exactly once: remove them",
       );
-    this.#claim.acknowledgeIn(transaction).unlessOverdue(overdue);
+    this.#acknowledgeIn(transaction, overdue);
     const result = transaction.commit(options);
     this.#commits.push(result.catch((error: unknown) => ({ ok: false, error })));
     return result;
+  }
+
+  #acknowledgeIn(transaction: AnyTransaction, overdue: AbortSignal): void {
+    const claim = this.#claim;
+    prepareAcknowledgment(transaction.in(claim.store), getId(claim.record.position));
+    claim.acknowledgeIn(transaction).unlessOverdue(overdue);
   }
 }

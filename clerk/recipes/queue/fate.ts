@@ -1,6 +1,7 @@
 /** Decides what becomes of a job after a run. */
 
 import { isError, matchAcrossCopies } from "../../../lib/errors.js";
+import { checkInteger } from "../../checks.js";
 import type { RunOutcome } from "../run.js";
 import type { JobRecord } from "./keys.js";
 
@@ -12,6 +13,37 @@ export class UnrecoverableError extends Error {
   static {
     matchAcrossCopies(this, "UnrecoverableError");
   }
+}
+
+/**
+ * A handler throws this to run its job again later, without using an attempt. The job keeps its ID and priority.
+ *
+ * ```ts
+ * if (response.status === 429) throw new PostponeError(30_000);
+ * ```
+ */
+export class PostponeError extends Error {
+  /** Identifies the class in logs and stack traces. */
+  override name = "PostponeError";
+  /** How many milliseconds the job waits. */
+  readonly delayMs: number;
+
+  /** Takes a delay like the `delayMs` of `Queue.enqueue`. @throws ClerkError INVALID_ARGUMENT for NaN or Infinity. */
+  constructor(delayMs: number) {
+    super("the handler has postponed its job");
+    this.delayMs = roundDelay(delayMs, "the delay of a PostponeError");
+  }
+
+  static {
+    matchAcrossCopies(this, "PostponeError");
+  }
+}
+
+/** Accepts a computed delay, which may have a fraction or lie in the past. @throws ClerkError INVALID_ARGUMENT */
+export function roundDelay(ms: number, name: string): number {
+  const rounded = typeof ms === "number" ? Math.max(0, Math.ceil(ms)) : ms;
+  checkInteger(rounded, 0, name);
+  return rounded;
 }
 
 /** What the worker knows when a run has ended. */
@@ -30,10 +62,11 @@ export interface RunReport {
 /**
  * - "finished": the job is deleted.
  * - "retried", "dead": the attempt counts, and the job is delayed or becomes a dead letter.
- * - "released", "postponed": the job keeps its place, uncharged. This worker skips a postponed job for a while.
+ * - "postponed": the job is delayed as its handler has asked, uncharged.
+ * - "released", "skipped": the job keeps its place, uncharged. This worker avoids a skipped job for a while.
  * - "lost": the job keeps its place, and its next claim counts the run as lost.
  */
-export type Fate = "finished" | "retried" | "dead" | "released" | "postponed" | "lost";
+export type Fate = "finished" | "retried" | "dead" | "postponed" | "released" | "skipped" | "lost";
 
 type Counts = Pick<JobRecord, "attempts" | "losses">;
 type Limits = Readonly<Record<"maxAttempts" | "maxLosses", number>>;
@@ -48,9 +81,10 @@ export function decideFate(report: RunReport, counts: Counts, limits: Limits): F
     if (isUnrecoverable(outcome.error)) return "dead";
     // Otherwise, a job that blocks the event loop of the only worker would be retried forever.
     if (report.hasStalled) return "lost";
+    if (outcome.error instanceof PostponeError) return "postponed";
     if (report.wasInterrupted) return ifCutOff;
     // This is not the job's fault, even if the handler threw another error.
-    if (report.lackedSpace) return "postponed";
+    if (report.lackedSpace) return "skipped";
   }
   return isExhausted({ ...counts, attempts: counts.attempts + 1 }, limits) ? "dead" : "retried";
 }

@@ -5,12 +5,16 @@
  *     records/ID        a `JobRecord`: the job's position and its failures
  *     due/POSITION      empty; orders the waiting, delayed and active jobs by the time at which they are due
  *     dead/POSITION     empty; orders the dead letters by the time of their last failure
- *     claims/POSITION   empty, and leased; a worker has the job, which makes it active
+ *     claims/POSITION   the time of the claim, and leased; a worker has the job, which makes it active
  *     started/POSITION  the claim's lease ID, written with the claim. If this mark outlives it, the run was lost
- *     workers/LEASE     empty, and leased; only serves to count the workers
+ *     workers/LEASE     a `WorkerInfo`, and leased
+ *     gates/paused      empty; exists while the queue is paused
+ *     gates/limit-MS    the number of claims in the current window of this length, with which it expires
  *
- * A position is `LANE-TIME-UNIQUE/ID`, and is never used twice. Every job has a message, a record, and one key in either
- * `due/` or `dead/`:
+ * A worker of 0.2.0 leaves its claims and its own key empty.
+ *
+ * A position is `KIND-TIME-UNIQUE/ID`, where TIME starts with a digit for the priority. It is never used twice. Every job
+ * has a message, a record, and one key in either `due/` or `dead/`:
  *
  *     enqueue ─► due ─► due + claim + started ─► deleted on success
  *                 ▲                       │
@@ -22,6 +26,7 @@
  */
 
 import { randomBytes } from "node:crypto";
+import { toHex } from "../../../lib/bytes.js";
 import type { Namespace, Transaction } from "../../index.js";
 
 export const queuesPrefix = "queues/";
@@ -33,13 +38,42 @@ export const prefixes = {
   claims: "claims/",
   started: "started/",
   workers: "workers/",
+  gates: "gates/",
 } as const;
+export const pauseKey = `${prefixes.gates}paused`;
 
+export function getCounterKey(windowMs: number): string {
+  return `${prefixes.gates}limit-${windowMs}`;
+}
+
+/** A free worker starts a due job of a higher priority first. */
+export type Priority = "high" | "normal" | "low";
+/** Highest first. */
+export const priorities: readonly Priority[] = ["high", "normal", "low"];
 /**
- * A lane is the first part of a position. Jobs without a delay go in the `immediate` lane, where they are always due.
- * Otherwise, a producer whose clock is ahead of the worker's would delay them.
+ * 0.2.0 reads this digit as the first of the time, so it still finds, counts and cancels every job. It runs a job with
+ * a priority only if it is `immediate`, and would otherwise wait for 22,000 years.
  */
-export const lanes = { immediate: "now-", scheduled: "at-" } as const;
+const priorityDigits = { high: "7", normal: "0", low: "8" } as const;
+/** The end of each priority's times. 0.2.0 stores an endless delay with another first digit. ":" follows "9". */
+const priorityEnds = { high: "8", normal: "7", low: ":" } as const;
+
+/** Jobs without a delay are `immediate`, and always due. Otherwise, a producer whose clock is ahead would delay them. */
+const kinds = { immediate: "now-", scheduled: "at-" } as const;
+
+/** Returns the lanes of a priority. A lane is the start of a position, and its jobs are in the order of time. */
+export function getLanes(priority: Priority): [immediate: string, scheduled: string] {
+  const digit = priorityDigits[priority];
+  return [kinds.immediate + digit, kinds.scheduled + digit];
+}
+
+/** The process of a worker. */
+export interface WorkerInfo {
+  /** The name of its host. */
+  readonly host: string;
+  /** Its process ID. */
+  readonly pid: number;
+}
 
 /** A job, as `Queue.jobs` and `Queue.get` return it. */
 export interface JobInfo {
@@ -53,6 +87,12 @@ export interface JobInfo {
   readonly dueMs?: number;
   /** The last failure, with its stack and causes. */
   readonly error?: string;
+  /** Absent for the normal priority. */
+  readonly priority?: "high" | "low";
+  /** For an active job, when its worker claimed it, by that worker's clock. A worker of 0.2.0 does not report this. */
+  readonly startedMs?: number;
+  /** For an active job, the process that runs it. A worker of 0.2.0 does not report this. */
+  readonly worker?: WorkerInfo;
 }
 
 export interface JobRecord {
@@ -71,8 +111,11 @@ export type QueueSteps = Transaction<string, string, readonly unknown[], readonl
 
 /** A claim's key contains the ID, and must be small enough for the space that a full store reserves for locks. */
 export const maxIdBytes = 512;
-const timeDigits = 15;
-const positionPattern = new RegExp(`^(now|at)-\\d{${timeDigits}}-\\w{24}/.{1,${maxIdBytes}}$`, "s");
+const timeDigits = 14;
+const positionPattern = new RegExp(
+  `^(now|at)-\\d{${1 + timeDigits}}-\\w{24}/.{1,${maxIdBytes}}$`,
+  "s",
+);
 const processId = randomBytes(8).toString("hex");
 let idCount = 0;
 
@@ -81,9 +124,14 @@ export function createId(): string {
   return `${(idCount++).toString(36).padStart(8, "0")}${processId}`;
 }
 
-export function createPosition(id: string, nowMs: number, delayMs = 0): string {
-  const lane = delayMs === 0 ? lanes.immediate : lanes.scheduled;
+export function createPosition(id: string, priority: Priority, nowMs: number, delayMs = 0): string {
+  const lane = getLanes(priority)[delayMs === 0 ? 0 : 1];
   return `${lane}${formatTime(nowMs + delayMs)}-${createId()}/${id}`;
+}
+
+/** Returns a new position for the same job, with the same priority. */
+export function renewPosition(position: string, nowMs: number, delayMs = 0): string {
+  return createPosition(getId(position), getPriority(position), nowMs, delayMs);
 }
 
 /** Returns the position in a key, or undefined if the queue has not written that key. */
@@ -96,12 +144,20 @@ export function getId(position: string): string {
   return position.slice(position.indexOf("/") + 1);
 }
 
+export function getPriority(position: string): Priority {
+  const digit = position[position.indexOf("-") + 1];
+  if (digit === priorityDigits.high) return "high";
+  return digit === priorityDigits.low ? "low" : "normal";
+}
+
 export function getTime(position: string): number {
-  return Number(position.split("-", 2)[1]);
+  const start = position.indexOf("-") + 1;
+  const from = getPriority(position) === "normal" ? start : start + 1;
+  return Number(position.slice(from, start + 1 + timeDigits));
 }
 
 export function isDelayed(position: string, nowMs: number): boolean {
-  return position.startsWith(lanes.scheduled) && getTime(position) > nowMs;
+  return position.startsWith(kinds.scheduled) && getTime(position) > nowMs;
 }
 
 /** Returns all keys that the job at a position can have. */
@@ -116,15 +172,23 @@ export function getKeys(position: string) {
   };
 }
 
-/** Returns the key ranges under `prefix` of the jobs that are due (one range per lane), and of the delayed jobs. */
-export function getRanges(prefix: string, nowMs: number) {
-  const scheduled = prefix + lanes.scheduled;
-  const notDue = scheduled + formatTime(nowMs + 1);
-  return {
-    due: [{ prefix: prefix + lanes.immediate }, { from: scheduled, to: notDue }],
-    // ":" is the character after "9".
-    delayed: { from: notDue, to: `${scheduled}:` },
-  };
+/** Returns the key ranges under `prefix` of the jobs that are due, one for each lane, highest priority first. */
+export function getDueRanges(prefix: string, nowMs: number): { from: string; to: string }[] {
+  return priorities.flatMap((priority) => {
+    const [immediate, scheduled] = getLanes(priority);
+    return [
+      { from: prefix + immediate, to: `${prefix}${immediate}:` },
+      { from: prefix + scheduled, to: prefix + scheduled + formatTime(nowMs + 1) },
+    ];
+  });
+}
+
+/** Returns the key ranges under `prefix` of the delayed jobs, one for each priority. */
+export function getDelayedRanges(prefix: string, nowMs: number): { from: string; to: string }[] {
+  return priorities.map((priority) => ({
+    from: prefix + getLanes(priority)[1] + formatTime(nowMs + 1),
+    to: prefix + kinds.scheduled + priorityEnds[priority],
+  }));
 }
 
 function formatTime(ms: number): string {
@@ -140,8 +204,28 @@ export function parseRecord(text = ""): JobRecord | undefined {
 }
 
 export function describeJob({ position, attempts, error }: JobRecord, message: string): JobInfo {
-  const job = { id: getId(position), message: parseJson(message), attempts };
-  return typeof error === "string" ? { ...job, error } : job;
+  const priority = getPriority(position);
+  return {
+    id: getId(position),
+    message: parseJson(message),
+    attempts,
+    ...(typeof error === "string" && { error }),
+    ...(priority !== "normal" && { priority }),
+  };
+}
+
+export function getWorkerKey(leaseId: Uint8Array): string {
+  return prefixes.workers + toHex(leaseId);
+}
+
+/** Parses the values of a claim and of its worker's key, and omits what is missing or corrupt. */
+export function describeRun(claim: string, worker = ""): Pick<JobInfo, "startedMs" | "worker"> {
+  const startedMs = parseJson(claim);
+  const { host, pid } = (parseJson(worker) ?? {}) as Partial<WorkerInfo>;
+  return {
+    ...(typeof startedMs === "number" && { startedMs }),
+    ...(typeof host === "string" && typeof pid === "number" && { worker: { host, pid } }),
+  };
 }
 
 function parseJson(text: string): unknown {

@@ -122,6 +122,7 @@ export function prepareReplacement(steps: QueueSteps, id: string): void {
   if (lookup === undefined) return;
   const job = `the job ${formatValue(id)}`;
   if (isPromise(lookup)) throw invalidArgument(`await cancelIn of ${job} before enqueueIn`);
+  if (lookup === "acknowledged") throw enqueuesItself(id);
   if (lookup === "active")
     throw new ClerkError("JOB_EXISTS", `${job} is running: use another ID, or try again later`);
   if (lookup === "dead")
@@ -133,4 +134,17 @@ export function prepareReplacement(steps: QueueSteps, id: string): void {
     throw new ClerkError("JOB_EXISTS", `the keys of ${job} are corrupt: use another ID`);
   if (lookup === "unchecked") steps.check(key, null);
   steps.setLookup(key, undefined);
+}
+
+/** Called before a handler's transaction deletes its job. @throws ClerkError INVALID_ARGUMENT */
+export function prepareAcknowledgment(steps: QueueSteps, id: string): void {
+  const key = prefixes.messages + id;
+  if (steps.writes(key) && steps.getLookup(key) !== "acknowledged") throw enqueuesItself(id);
+  steps.setLookup(key, "acknowledged");
+}
+
+function enqueuesItself(id: string): ClerkError {
+  return invalidArgument(
+    `job.commit deletes the job ${formatValue(id)}, so its transaction can't enqueue that ID: to run the job again later, throw new PostponeError(delayMs). Give a follow-up job another ID`,
+  );
 }

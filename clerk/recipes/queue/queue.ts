@@ -1,7 +1,7 @@
 import { KiB } from "../../../lib/bytes.js";
 import { formatValue, getErrorCode, getErrorMessage } from "../../../lib/errors.js";
 import { rejectExtraArguments } from "../../../lib/optionNames.js";
-import { checkBuiltInCodec, checkInteger, checkNamespace, checkOptions } from "../../checks.js";
+import { checkBuiltInCodec, checkNamespace, checkOptions } from "../../checks.js";
 import { ClerkError, invalidArgument } from "../../clerkError.js";
 import {
   json,
@@ -19,6 +19,7 @@ import {
   type AnyTransaction,
 } from "../task.js";
 import type { Job } from "./delivery.js";
+import { roundDelay } from "./fate.js";
 import {
   createId,
   createPosition,
@@ -26,7 +27,16 @@ import {
   erase,
   getId,
   getKeys,
-  getRanges,
+  describeRun,
+  getDelayedRanges,
+  getDueRanges,
+  getPriority,
+  getWorkerKey,
+  pauseKey,
+  priorities,
+  renewPosition,
+  vacate,
+  type Priority,
   getTime,
   isDelayed,
   maxIdBytes,
@@ -54,6 +64,22 @@ export interface EnqueueOptions {
    * as 0. NaN and Infinity are rejected. Default: 0.
    */
   readonly delayMs?: number | undefined;
+  /**
+   * A free worker starts a due job of a higher priority first. The job keeps its priority through delays and retries.
+   * Default: "normal".
+   */
+  readonly priority?: Priority | undefined;
+}
+
+const enqueueOptionNames = { id: true, delayMs: true, priority: true } as const;
+
+/** Options of `Queue.pause`. */
+export interface PauseOptions extends CallOptions {
+  /**
+   * The queue resumes by itself after this many milliseconds, unless another pause lasts longer. A fraction is rounded up,
+   * and 0 or less pauses nothing. Default: until `resume`.
+   */
+  readonly durationMs?: number;
 }
 
 /** The number of jobs in each state, at one revision. */
@@ -68,6 +94,10 @@ export interface QueueCounts {
   readonly dead: number;
   /** The number of running `work` calls, in all processes. */
   readonly workers: number;
+  /** Present only while the queue is paused. */
+  readonly paused?: true;
+  /** For a pause with a duration, the milliseconds that are left of it. */
+  readonly resumesInMs?: number;
 }
 
 /** The states of a job, which `QueueCounts` describes. */
@@ -128,9 +158,9 @@ export class Queue<In = unknown, Out = In> {
     message: In,
     options: EnqueueOptions & CallOptions = {},
   ): Promise<string | undefined> {
-    checkOptions("enqueue", options, { id: true, delayMs: true, signal: true, timeoutMs: true });
-    const { id = createId(), delayMs, ...limits } = options;
-    const steps = this.enqueueIn(this.#store.transaction(), message, { id, delayMs });
+    checkOptions("enqueue", options, { ...enqueueOptionNames, signal: true, timeoutMs: true });
+    const { id = createId(), delayMs, priority, ...limits } = options;
+    const steps = this.enqueueIn(this.#store.transaction(), message, { id, delayMs, priority });
     return (await steps.check(prefixes.messages + id, null).commit(limits)).ok ? id : undefined;
   }
 
@@ -149,13 +179,15 @@ export class Queue<In = unknown, Out = In> {
     message: In,
     options: EnqueueOptions = {},
   ): Steps {
-    checkOptions("enqueueIn", options, { id: true, delayMs: true });
-    const { id = createId(), delayMs: givenMs = 0 } = options;
-    const delayMs = typeof givenMs === "number" ? Math.max(0, Math.ceil(givenMs)) : givenMs;
+    checkOptions("enqueueIn", options, enqueueOptionNames);
+    const { id = createId(), delayMs: givenMs = 0, priority = "normal" } = options;
     checkId(id);
-    checkInteger(delayMs, 0, "delayMs");
+    checkPriority(priority);
+    const delayMs = roundDelay(givenMs, "delayMs");
+    const position = createPosition(id, priority, this.#namespace.clock.now(), delayMs);
     const [key, text] = [prefixes.messages + id, this.#encode(message)];
-    const add = (steps: QueueSteps) => this.#schedule(steps.put(key, text), id, delayMs);
+    const record = { position, attempts: 0, losses: 0 };
+    const add = (steps: QueueSteps) => place(steps.put(key, text), "due", record);
     const steps = this.#continue(transaction);
     prepareReplacement(steps, id);
     if (options.id === undefined) add(steps);
@@ -187,6 +219,48 @@ export class Queue<In = unknown, Out = In> {
       : cancelInTransaction(this.#store, steps, id, options));
   }
 
+  /** Makes a delayed job due now. It keeps its attempts and priority. Returns false if no delayed job has this ID. */
+  async promote(id: string, options?: CallOptions): Promise<boolean> {
+    checkId(id);
+    const job = await findJob(this.#store, id, options);
+    const nowMs = this.#namespace.clock.now();
+    if (job.state !== "due" || !isDelayed(job.record.position, nowMs)) return false;
+    const { position } = job.record;
+    const keys = getKeys(position);
+    const steps = this.#store
+      .transaction()
+      .check(keys.record, job.revision)
+      .check(keys.claim, null);
+    const record = { ...job.record, position: renewPosition(position, nowMs) };
+    return (await place(vacate(steps, position), "due", record).commit(options)).ok;
+  }
+
+  /**
+   * Stops all workers from claiming jobs, in every process. No job is claimed once this has returned. Running jobs finish,
+   * and new ones can still be enqueued. A pause never shortens an earlier one.
+   *
+   * ```ts
+   * await emails.pause({ durationMs: 30_000 });
+   * ```
+   */
+  async pause(options: PauseOptions = {}): Promise<void> {
+    checkOptions("pause", options, { durationMs: true, signal: true, timeoutMs: true });
+    const { durationMs, ...limits } = options;
+    // An undefined duration is rejected, because it may come from a missing header, and would stop the queue for good.
+    const ttlMs = "durationMs" in options ? roundDelay(durationMs!, "durationMs") : undefined;
+    if (ttlMs === 0) return;
+    await this.#store.transact(async (tx) => {
+      const current = await tx.getEntry(pauseKey);
+      const leftMs = current === undefined ? 0 : (current.ttlMs ?? Infinity);
+      if (leftMs < (ttlMs ?? Infinity)) tx.put(pauseKey, "", { ttlMs, keepTtl: false });
+    }, limits);
+  }
+
+  /** Ends any pause. Returns false if the queue was not paused. */
+  resume(options?: CallOptions): Promise<boolean> {
+    return this.#store.delete(pauseKey, options);
+  }
+
   #continue(transaction: AnyTransaction | AnyAttempt): QueueSteps {
     const steps = transaction.in(this.#store);
     return "unwrap" in steps ? steps.unwrap() : steps;
@@ -212,33 +286,42 @@ export class Queue<In = unknown, Out = In> {
    */
   async counts(options?: CallOptions): Promise<QueueCounts> {
     const steps = this.#store.transaction().readRange({ prefix: prefixes.workers });
-    const { revision, reads } = await steps.commit(options);
+    const { revision, reads } = await steps.read(pauseKey).commit(options);
+    const [workers, pause] = reads;
     const nowMs = this.#namespace.clock.now();
     const count = (range: KeyRange) =>
       this.#store.count(range, { ...options, revision }).catch((error: unknown) => {
         if (getErrorCode(error) !== "COMPACTED") throw error;
         return this.#store.count(range, options);
       });
+    const countDelayed = async (prefix: string) =>
+      (await Promise.all(getDelayedRanges(prefix, nowMs).map(count))).reduce((a, b) => a + b);
     const [live, notDue, active, activeNotDue, dead] = await Promise.all([
       count({ prefix: prefixes.due }),
-      count(getRanges(prefixes.due, nowMs).delayed),
+      countDelayed(prefixes.due),
       count({ prefix: prefixes.claims }),
       // A worker whose clock is ahead may have claimed jobs that are not yet due by this process's clock.
-      count(getRanges(prefixes.claims, nowMs).delayed),
+      countDelayed(prefixes.claims),
       count({ prefix: prefixes.dead }),
     ]);
     const delayed = Math.max(0, notDue - activeNotDue);
     const waiting = Math.max(0, live - delayed - active);
-    return { waiting, delayed, active, dead, workers: reads[0]!.length };
+    const counts = { waiting, delayed, active, dead, workers: workers!.length };
+    if (pause === undefined) return counts;
+    return {
+      ...counts,
+      paused: true,
+      ...(pause.ttlMs !== undefined && { resumesInMs: pause.ttlMs }),
+    };
   }
 
   /**
-   * Iterates over the jobs in a state, earliest first. Each job takes one read request. A job that leaves the state
-   * during the iteration is skipped.
+   * Iterates over the jobs in a state, earliest first, and the waiting jobs by priority. Each job takes one read request,
+   * or two if it is active. A job that leaves the state during the iteration is skipped.
    */
   async *jobs(state: JobState, options?: CallOptions): AsyncGenerator<JobInfo> {
     const lists = this.#getRanges(state).map((range) => this.#store.list(range, options));
-    for await (const position of mergePositions(lists)) {
+    for await (const position of mergePositions(lists, state === "waiting")) {
       const found = await this.#read(position, options);
       if (found && (found.state === "active") === (state === "active")) yield found.job;
     }
@@ -246,7 +329,7 @@ export class Queue<In = unknown, Out = In> {
 
   /**
    * Returns a job and its state as of one revision, or undefined if there is no job with this ID. A job that has succeeded
-   * no longer exists. Takes two read requests, however long the queue is. `timeoutMs` applies to each.
+   * no longer exists. Takes up to three read requests, however long the queue is. `timeoutMs` applies to each.
    */
   async get(id: string, options?: CallOptions): Promise<JobStatus | undefined> {
     checkId(id);
@@ -267,9 +350,9 @@ export class Queue<In = unknown, Out = In> {
 
   /** Returns the IDs of the dead letters, earliest first, without a read request for each. @internal */
   async listDeadIds(): Promise<string[]> {
-    const keys = this.#store.list({ prefix: prefixes.dead }, { keysOnly: true });
+    const lists = this.#getRanges("dead").map((it) => this.#store.list(it, { keysOnly: true }));
     const ids: string[] = [];
-    for await (const position of mergePositions([keys])) ids.push(getId(position));
+    for await (const position of mergePositions(lists, false)) ids.push(getId(position));
     return ids;
   }
 
@@ -278,7 +361,9 @@ export class Queue<In = unknown, Out = In> {
     const job = await this.#findDead(id, options);
     if (job === undefined) return false;
     const steps = this.#store.transaction().check(job.keys.record, job.revision);
-    return (await this.#schedule(steps.delete(job.keys.dead), id, 0).commit(options)).ok;
+    const position = renewPosition(job.position, this.#namespace.clock.now());
+    place(steps.delete(job.keys.dead), "due", { position, attempts: 0, losses: 0 });
+    return (await steps.commit(options)).ok;
   }
 
   /** Deletes a dead letter. Returns false if there is none with this ID. */
@@ -301,8 +386,13 @@ export class Queue<In = unknown, Out = In> {
     if (message === undefined || record?.position !== position) return undefined;
     const job = describeJob(record, message.value);
     if (dead !== undefined) return { job, state: "dead" };
-    const unclaimed = isDelayed(position, this.#namespace.clock.now()) ? "delayed" : "waiting";
-    return { job: { ...job, dueMs: getTime(position) }, state: claim ? "active" : unclaimed };
+    const dueMs = getTime(position);
+    if (claim === undefined) {
+      const state = isDelayed(position, this.#namespace.clock.now()) ? "delayed" : "waiting";
+      return { job: { ...job, dueMs }, state };
+    }
+    const worker = claim.lease && (await this.#store.get(getWorkerKey(claim.lease), options));
+    return { job: { ...job, dueMs, ...describeRun(claim.value, worker) }, state: "active" };
   }
 
   async #findDead(id: string, options: CallOptions | undefined) {
@@ -313,17 +403,12 @@ export class Queue<In = unknown, Out = In> {
     return { position, keys: getKeys(position), revision: job.revision };
   }
 
-  #schedule(steps: QueueSteps, id: string, delayMs: number): QueueSteps {
-    const position = createPosition(id, this.#namespace.clock.now(), delayMs);
-    return place(steps, "due", { position, attempts: 0, losses: 0 });
-  }
-
   #getRanges(state: JobState): KeyRange[] {
-    const { due, delayed } = getRanges(prefixes.due, this.#namespace.clock.now());
-    if (state === "waiting") return due;
-    if (state === "delayed") return [delayed];
-    if (state === "active") return getRanges(prefixes.claims, Infinity).due;
-    if (state === "dead") return [{ prefix: prefixes.dead }];
+    const nowMs = this.#namespace.clock.now();
+    if (state === "waiting") return getDueRanges(prefixes.due, nowMs);
+    if (state === "delayed") return getDelayedRanges(prefixes.due, nowMs);
+    if (state === "active") return getDueRanges(prefixes.claims, Infinity);
+    if (state === "dead") return getDueRanges(prefixes.dead, Infinity);
     throw invalidArgument(`expected waiting, delayed, active or dead, not ${formatValue(state)}`);
   }
 
@@ -350,8 +435,20 @@ function checkId(id: string): void {
     throw invalidArgument(`a job ID must be a string of 1 to ${maxIdBytes} bytes of UTF-8`);
 }
 
-/** Merges the lists of several lanes in the order of time. */
-async function* mergePositions(lists: AsyncIterable<{ key: string }>[]): AsyncGenerator<string> {
+function checkPriority(priority: Priority): void {
+  if (priorities.includes(priority)) return;
+  const reason =
+    typeof priority === "number" ? ", because queues disagree on whether 1 is urgent" : "";
+  throw invalidArgument(
+    `priority must be "high", "normal" or "low", not ${formatValue(priority)}${reason}`,
+  );
+}
+
+/** Merges the lists of several lanes in the order of time. @param byPriority requires the highest priority first. */
+async function* mergePositions(
+  lists: AsyncIterable<{ key: string }>[],
+  byPriority: boolean,
+): AsyncGenerator<string> {
   const lanes = lists.map(async function* (list): AsyncGenerator<string, undefined> {
     for await (const { key } of list) {
       const position = parsePosition(key);
@@ -360,14 +457,18 @@ async function* mergePositions(lists: AsyncIterable<{ key: string }>[]): AsyncGe
   });
   const heads = await Promise.all(lanes.map((lane) => lane.next()));
   while (heads.some(({ done }) => !done)) {
-    const times = heads.map(({ value }) => (value === undefined ? Infinity : getTime(value)));
+    const top = getPriority(heads.find(({ done }) => !done)!.value!);
+    const isEligible = (position: string) => !byPriority || getPriority(position) === top;
+    const times = heads.map(({ value }) =>
+      value && isEligible(value) ? getTime(value) : Infinity,
+    );
     const first = times.indexOf(Math.min(...times));
     yield heads[first]!.value!;
     heads[first] = await lanes[first]!.next();
   }
 }
 
-/** Returns the names of the queues in a namespace that have jobs or workers. @throws ClerkError */
+/** Returns the names of the queues in a namespace that have jobs or workers, or are paused. @throws ClerkError */
 export async function listQueues(
   namespace: AnyNamespace,
   options?: CallOptions,

@@ -8,8 +8,8 @@
 
 import { getTime } from "./keys.js";
 
-/** An older share is discarded, because jobs may have returned to the head of the queue since it was read. */
-const maxShareAgeMs = 1_000;
+/** An older share is discarded, because jobs may have returned to the head of the queue, or have a higher priority. */
+const maxShareAgeMs = 500;
 /** A job stays in its first share for this many further reads, because its worker is usually just about to claim it. */
 const graceReads = 2;
 

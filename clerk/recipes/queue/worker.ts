@@ -1,28 +1,32 @@
+import { hostname } from "node:os";
 import { anyAborted } from "../../../lib/abortListeners.js";
 import { sleep, yieldToEventLoop } from "../../../lib/timers.js";
 import { summarize } from "../../../lib/warnings.js";
-import { checkInteger } from "../../checks.js";
+import { checkInteger, checkOptions } from "../../checks.js";
 import type { Lease } from "../../index.js";
 import { processStalled, renewalsFailed } from "../../locks/expiryCauses.js";
 import { defaultRunTimeoutMs, startRun, type Run } from "../run.js";
 import {
   callSafely,
   checkFunction,
+  keepingSignal,
   tryCleanup,
   Wakeup,
   type AnyNamespace,
   type LeasedTaskOptions,
   type Task,
 } from "../task.js";
-import { Backlog, postponeMs } from "./backlog.js";
-import { Claim, isFull, unlessFull, unmark } from "./claim.js";
+import { Backlog } from "./backlog.js";
+import { Claim, isFull, unlessFull, unmark, type Claimant } from "./claim.js";
 import { Delivery, type Job } from "./delivery.js";
-import { decideFate, isExhausted } from "./fate.js";
+import { decideFate, isExhausted, type PostponeError } from "./fate.js";
+import { Gate, type RateLimit } from "./gate.js";
 import {
-  createPosition,
   describeJob,
   getId,
+  getWorkerKey,
   prefixes,
+  renewPosition,
   type JobInfo,
   type JobRecord,
   type QueueStore,
@@ -32,6 +36,11 @@ import {
 export interface WorkOptions extends LeasedTaskOptions {
   /** How many jobs this worker runs at once, not counting runs that have timed out. Default: 1. */
   readonly concurrency?: number | undefined;
+  /**
+   * At most `max` runs start in each window of `windowMs`, among all workers of the queue that have a limit with this
+   * `windowMs`. A job that waits for the limit is not claimed. Default: no limit.
+   */
+  readonly limit?: RateLimit | undefined;
   /**
    * A job becomes a dead letter when this many runs have failed, timed out or been lost. Default: 20. With the default
    * `backoffMs`, the delays between 20 attempts add up to about 9 hours.
@@ -58,6 +67,7 @@ export interface WorkOptions extends LeasedTaskOptions {
 export const workOptionNames = {
   ttlMs: true,
   concurrency: true,
+  limit: true,
   maxAttempts: true,
   maxLosses: true,
   backoffMs: true,
@@ -67,6 +77,8 @@ export const workOptionNames = {
 } as const;
 const maxDoublings = 12;
 const maxContention = 256;
+/** How long a worker skips a job if a full store could not record its claim or its outcome. */
+const skipMs = 2_000;
 const deadLetterText = ` is now a dead letter (retry it with queue.retry(id) or "npx mprpc-raft queue retry")`;
 
 export function resolveWorkOptions(options: WorkOptions) {
@@ -78,7 +90,15 @@ export function resolveWorkOptions(options: WorkOptions) {
   checkInteger(stopTimeoutMs, 0, "stopTimeoutMs");
   if (timeoutMs !== Infinity) checkInteger(timeoutMs, 1, "timeoutMs");
   if (onDeadLetter !== undefined) checkFunction(onDeadLetter);
-  return { ...counts, backoffMs, timeoutMs, stopTimeoutMs, ttlMs, onDeadLetter };
+  const limit = options.limit === undefined ? undefined : resolveLimit(options.limit);
+  return { ...counts, backoffMs, timeoutMs, stopTimeoutMs, ttlMs, onDeadLetter, limit };
+}
+
+function resolveLimit(limit: RateLimit): RateLimit {
+  checkOptions("limit", limit, { max: true, windowMs: true });
+  checkInteger(limit?.max, 1, "limit.max");
+  checkInteger(limit.windowMs, 1, "limit.windowMs");
+  return { max: limit.max, windowMs: limit.windowMs };
 }
 
 interface WorkerConfig<Message> extends ReturnType<typeof resolveWorkOptions> {
@@ -87,6 +107,11 @@ interface WorkerConfig<Message> extends ReturnType<typeof resolveWorkOptions> {
   readonly task: Task;
   readonly handler: (job: Job<Message>) => unknown;
   readonly decode: (message: string) => Message;
+}
+
+/** The state that lasts as long as one lease. */
+interface Session extends Claimant {
+  readonly backlog: Backlog;
 }
 
 export class Worker<Message> {
@@ -117,7 +142,7 @@ export class Worker<Message> {
 
   /** Claims jobs under one lease, until the lease is lost or the task stops. */
   async work(): Promise<void> {
-    const { namespace, store, task, ttlMs } = this.#config;
+    const { namespace, store, task, ttlMs, limit } = this.#config;
     const lease = await namespace.lease({ ttlMs, signal: task.signal, timeoutMs: Infinity });
     const interrupt = new AbortController();
     [this.#lease, this.#interrupt] = [lease, interrupt];
@@ -131,19 +156,20 @@ export class Worker<Message> {
             unmark(store, position, lease).catch((error: unknown) => task.report(error));
     });
     lease.signal.addEventListener("abort", () => interrupt.abort(lease.signal.reason));
-    const key = prefixes.workers + Buffer.from(lease.id).toString("hex");
+    const key = getWorkerKey(lease.id);
     const backlog = new Backlog(store, key, this.#jobs, signal);
     try {
       // A full store still accepts lock keys. Checking this leased key in the transaction makes it count as one.
       const { revision, reads } = await store
         .transaction()
         .check(key, null)
-        .put(key, "", { lease })
+        .put(key, JSON.stringify({ host: hostname(), pid: process.pid }), { lease })
         .readRange({ prefix: prefixes.claims })
         .commit({ signal, timeoutMs: Infinity });
       backlog.reset(reads[0] ?? []);
       const following = backlog.follow(revision + 1, this.#wakeup.notify);
-      await Promise.all([following, this.#claimJobs(backlog, lease, signal)]);
+      const session = { store, lease, backlog, gate: new Gate(store, limit) };
+      await Promise.all([following, this.#claimJobs(session, signal)]);
     } catch (error) {
       // `drain` needs the lease for the running jobs.
       if (task.signal.aborted) return;
@@ -165,7 +191,7 @@ export class Worker<Message> {
     const idle = new Wakeup();
     void Promise.all([...this.#runs.keys()].map((run) => run.outcome)).then(idle.notify);
     const limits = { signal: namespace.closed, clock: namespace.clock, timeoutMs };
-    await startRun((signal) => idle.wait(signal), limits).outcome;
+    await startRun(({ signal }) => idle.wait(signal), limits).outcome;
     this.#interrupt.abort();
     // A run that has just timed out may be cleaning up too.
     await tryCleanup(Promise.all([...this.#runs.keys()].map((run) => run.finished)));
@@ -174,41 +200,62 @@ export class Worker<Message> {
     if (this.#lease !== undefined) await tryCleanup(this.#lease.revoke());
   }
 
-  async #claimJobs(backlog: Backlog, lease: Lease, signal: AbortSignal): Promise<void> {
+  async #claimJobs(session: Session, signal: AbortSignal): Promise<void> {
     const { namespace, concurrency } = this.#config;
     const { clock } = namespace;
+    const { backlog, gate } = session;
     for (;;) {
+      // Wait before a job is picked, so that the most urgent one goes first.
+      if (gate.isClosed) {
+        await keepingSignal(signal, gate.waitUntilOpen(signal));
+        backlog.markIdle();
+      }
       const spread = Math.floor(this.#contention);
-      const next =
-        this.#slots.size < concurrency ? await backlog.peek(clock.now(), spread) : undefined;
+      const mayClaim = this.#slots.size < concurrency && gate.hasCapacity;
+      const next = mayClaim ? await backlog.peek(clock.now(), spread) : undefined;
       signal.throwIfAborted();
       if (next?.position === undefined) {
         await this.#wakeup.wait(signal, clock, next?.dueMs);
         if (next !== undefined && spread > 1) await sleep(Math.random() * spread);
-      } else this.#jobs.set(next.position, this.#process(next.position, backlog, lease));
+      } else if (gate.hasCapacity)
+        this.#jobs.set(next.position, this.#process(next.position, session));
     }
   }
 
-  async #process(position: string, backlog: Backlog, lease: Lease): Promise<void> {
-    const { namespace, store, task } = this.#config;
-    const postpone = (): void => backlog.postpone(position, namespace.clock.now());
+  async #acquire(position: string, session: Session): Promise<Claim | undefined> {
+    const { backlog, gate } = session;
+    backlog.markClaimed(position);
+    gate.enter();
     try {
-      this.#slots.add(position);
-      backlog.markClaimed(position);
-      const claim = await Claim.acquire(store, position, lease);
+      const claim = await Claim.acquire(session, position, this.#config.namespace.clock.now());
       const contention = this.#contention * (claim === "taken" ? 2 : 0.9);
       this.#contention = Math.max(1, Math.min(contention, maxContention));
       if (claim === "gone") backlog.remove(position);
-      if (!(claim instanceof Claim)) return;
+      if (claim === "blocked") backlog.unmarkClaimed(position);
+      return claim instanceof Claim ? claim : undefined;
+    } finally {
+      gate.leave();
+      if (this.#config.limit) this.#wakeup.notify();
+    }
+  }
+
+  async #process(position: string, session: Session): Promise<void> {
+    const { namespace, task } = this.#config;
+    const { backlog, lease } = session;
+    const skip = (ms: number): void => backlog.skip(position, namespace.clock.now(), ms);
+    try {
+      this.#slots.add(position);
+      const claim = await this.#acquire(position, session);
+      if (claim === undefined) return;
       if ((await unlessFull(this.#deliver(claim))) === "full") {
-        postpone();
+        skip(claim.postponedMs ?? skipMs);
         await claim.release();
       }
     } catch (error) {
       if (!lease.signal.aborted) task.report(error);
       // STORE_FULL means that there was no space even for the claim, so try again later. After any other error, this
       // worker may still hold the claim. Revoking the lease frees the job for other workers.
-      if (isFull(error)) await sleep(postponeMs).then(postpone);
+      if (isFull(error)) await sleep(skipMs).then(() => skip(skipMs));
       else void lease.revoke();
     } finally {
       this.#slots.delete(position);
@@ -242,7 +289,8 @@ export class Worker<Message> {
     this.#slots.delete(record.position);
     this.#wakeup.notify();
     const fate = decideFate(report, record, this.#config);
-    if ("error" in outcome && fate !== "dead") this.#report(claim, outcome.error);
+    if ("error" in outcome && fate !== "dead" && fate !== "postponed")
+      this.#report(claim, outcome.error);
     switch (fate) {
       case "finished":
         return delivery.isAcknowledged ? undefined : claim.acknowledge();
@@ -251,6 +299,9 @@ export class Worker<Message> {
       case "dead":
         return this.#bury(claim, charge(record, outcome.error), outcome.error);
       case "postponed":
+        claim.postponedMs = (outcome.error as PostponeError).delayMs;
+        return this.#delay(claim, record, claim.postponedMs);
+      case "skipped":
         throw lackOfSpace;
       case "lost":
         claim.hasUncountedLoss = true;
@@ -272,8 +323,8 @@ export class Worker<Message> {
       if (!this.#mayStart(claim)) return undefined;
       const limits = { signal: this.#interrupt.signal, clock: namespace.clock, timeoutMs };
       const run = startRun(
-        (signal, overdue) =>
-          delivery.callHandler(handler, decode(claim.message.value), signal, overdue),
+        (aborted, overdue) =>
+          delivery.callHandler(handler, decode(claim.message.value), aborted, overdue),
         limits,
       );
       this.#runs.set(run, claim.record.position);
@@ -288,18 +339,21 @@ export class Worker<Message> {
     return !this.#config.task.signal.aborted && !lease.signal.aborted;
   }
 
-  async #retry(claim: Claim, record: JobRecord): Promise<void> {
-    const { namespace, backoffMs } = this.#config;
+  #retry(claim: Claim, record: JobRecord): Promise<void> {
+    const { backoffMs } = this.#config;
     const meanMs = backoffMs * 2 ** Math.min(record.attempts - 1, maxDoublings);
     // Without jitter, jobs that have failed together, as at a rate limit, would keep failing together.
-    const delayMs = Math.floor(meanMs * (0.5 + Math.random()));
-    const position = createPosition(getId(record.position), namespace.clock.now(), delayMs);
+    return this.#delay(claim, record, Math.floor(meanMs * (0.5 + Math.random())));
+  }
+
+  async #delay(claim: Claim, record: JobRecord, delayMs: number): Promise<void> {
+    const position = renewPosition(record.position, this.#config.namespace.clock.now(), delayMs);
     await claim.move("due", { ...record, position });
   }
 
   async #bury(claim: Claim, record: JobRecord, cause: unknown): Promise<void> {
     const { namespace, onDeadLetter } = this.#config;
-    const position = createPosition(getId(record.position), namespace.clock.now());
+    const position = renewPosition(record.position, namespace.clock.now());
     const moved = claim.move("dead", { ...record, position });
     // The failure is reported even if it can't be stored.
     this.#report(claim, cause, (await moved.catch(() => false)) ? deadLetterText : "");

@@ -9,7 +9,8 @@ import { cronPrefix, type CronRecord } from "../../../clerk/recipes/cronKeys.js"
 import {
   getId,
   getKeys,
-  getRanges,
+  getDelayedRanges,
+  getDueRanges,
   getTime,
   parsePosition,
   prefixes,
@@ -148,27 +149,28 @@ class JobScan {
       entries.flatMap(
         ({ key }) => parsePosition(Buffer.from(key).toString("utf8", queue.key.length)) ?? [],
       );
-    const ranges = getRanges(prefixes.due, nowMs);
-    const [dead, workers, active, activeNotDue, notDue, ...due] = await this.#read(
-      { ...count({ prefix: prefixes.dead }), limit: maxDeadLettersPerQueue, reverse: true },
-      count({ prefix: prefixes.workers }),
-      count({ prefix: prefixes.claims }),
+    const [[dead, workers, active], activeNotDue, notDue, due] = await this.#readGroups(
+      [
+        { ...count({ prefix: prefixes.dead }), limit: maxDeadLettersPerQueue, reverse: true },
+        count({ prefix: prefixes.workers }),
+        count({ prefix: prefixes.claims }),
+      ],
       // A worker whose clock is ahead may have claimed jobs that are not yet due by this node's clock.
-      count(getRanges(prefixes.claims, nowMs).delayed),
-      count(ranges.delayed),
-      ...ranges.due.map(count),
+      getDelayedRanges(prefixes.claims, nowMs).map(count),
+      getDelayedRanges(prefixes.due, nowMs).map(count),
+      getDueRanges(prefixes.due, nowMs).map(count),
     );
     const dueTimes = due.flatMap(getPositions).map(getTime);
     const deadLetters: DeadLetterView[] = [];
     for (const position of getPositions(dead!))
       if (this.#deadLetterCount++ < maxItems)
         deadLetters.push(await this.#readDeadLetter(queue, position));
-    const [nextDelayed] = getPositions(notDue!);
+    const [nextDelayed] = notDue.flatMap(getPositions).sort((a, b) => getTime(a) - getTime(b));
     return {
       ...toJobName(queue),
       // Subtract the active jobs, because they are still counted among the jobs that are due or delayed.
-      waiting: Math.max(0, sumCounts(due) - (active!.count - activeNotDue!.count)),
-      delayed: Math.max(0, notDue!.count - activeNotDue!.count),
+      waiting: Math.max(0, sumCounts(due) - (active!.count - sumCounts(activeNotDue))),
+      delayed: Math.max(0, sumCounts(notDue) - sumCounts(activeNotDue)),
       active: active!.count,
       dead: dead!.count,
       workers: workers!.count,
@@ -236,6 +238,14 @@ class JobScan {
       status: hasLostRunner ? "interrupted" : toText(lastRun?.status),
       error: toText(lastRun?.error ?? previousError, maxErrorLength, "\n"),
     };
+  }
+
+  /** Reads several groups of ranges at one revision. */
+  async #readGroups<Groups extends Partial<RangeRead>[][]>(
+    ...groups: Groups
+  ): Promise<{ [At in keyof Groups]: ReadResult[] }> {
+    const results = [...(await this.#read(...groups.flat()))];
+    return groups.map(({ length }) => results.splice(0, length)) as never;
   }
 
   async #read(...reads: Partial<RangeRead>[]): Promise<readonly ReadResult[]> {

@@ -19,7 +19,7 @@ import { collectErrors, connectFragile, startCluster } from "./support.js";
 async function waitForCounts(queue: Pick<Queue, "counts">, expected: object = {}): Promise<void> {
   const wanted = Object.entries({ waiting: 0, delayed: 0, active: 0, dead: 0, ...expected });
   await eventually(JSON.stringify(expected), async () => {
-    const counts: Record<string, number> = { ...(await queue.counts()) };
+    const counts: Record<string, unknown> = { ...(await queue.counts()) };
     return wanted.every(([name, count]) => counts[name] === count);
   });
 }

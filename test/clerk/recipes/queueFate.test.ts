@@ -1,6 +1,7 @@
 import { expect, test } from "vitest";
 import {
   decideFate,
+  PostponeError,
   UnrecoverableError,
   type Fate,
   type RunReport,
@@ -11,6 +12,7 @@ const outcomes = {
   "is abandoned": { status: "abandoned" },
   throws: { status: "threw", error: new Error() },
   "gives up": { status: "threw", error: new UnrecoverableError() },
+  postpones: { status: "threw", error: new PostponeError(1) },
   "times out": { status: "timedOut", error: new Error() },
 } as const;
 const calm = { hasStalled: false, wasInterrupted: false, lackedSpace: false, isSuspect: false };
@@ -30,7 +32,9 @@ test.each<[keyof typeof outcomes, Partial<RunReport>, first: Fate, last: Fate]>(
   ["throws", {}, "retried", "dead"],
   ["throws", troubled, "lost", "lost"],
   ["throws", { wasInterrupted: true, lackedSpace: true }, "released", "released"],
-  ["throws", { lackedSpace: true }, "postponed", "postponed"],
+  ["throws", { lackedSpace: true }, "skipped", "skipped"],
+  ["postpones", { wasInterrupted: true, lackedSpace: true }, "postponed", "postponed"],
+  ["postpones", { hasStalled: true }, "lost", "lost"],
 ])("a job that %s with %j is %s, or %s in its last attempt", (name, details, first, last) => {
   const report = { ...calm, ...details, outcome: outcomes[name] };
   const limits = { maxAttempts: 2, maxLosses: 2 };

@@ -5,7 +5,7 @@ import { cron, listSchedules, Queue } from "../../../../clerk/recipes/index.js";
 import {
   createPosition,
   getKeys,
-  getRanges,
+  getDelayedRanges,
   parsePosition,
   prefixes,
 } from "../../../../clerk/recipes/queue/keys.js";
@@ -79,7 +79,7 @@ test("counts a job once if a worker whose clock is ahead has claimed it early", 
   const queue = new Queue(clerk, "mail");
   for (const delayMs of [0, 1e9]) await queue.enqueue({}, { delayMs });
   const store = clerk.namespace(".mprpc/queues/mail/");
-  for await (const { key } of store.list(getRanges(prefixes.due, Date.now() + 1e6).delayed))
+  for await (const { key } of store.list(getDelayedRanges(prefixes.due, Date.now() + 1e6)[1]))
     await store.put(getKeys(parsePosition(key)!).claim, "");
   const counts = { waiting: 1, delayed: 0, active: 1 };
   expect(await queue.counts()).toMatchObject(counts);
@@ -175,7 +175,7 @@ test("corrupt records hide nothing else", async () => {
     JSON.stringify({ ...fields, lastRun: fields }),
   ];
   for (const [at, value] of values.entries()) {
-    const { dead, record } = getKeys(createPosition("id", 1));
+    const { dead, record } = getKeys(createPosition("id", "normal", 1));
     for (const key of [dead, record, "due/now-1"])
       await clerk.put(`.mprpc/queues/${at}/${key}`, value);
     await clerk.put(`.mprpc/cron/${at}`, value);
