@@ -223,3 +223,26 @@ test("deleting a tenant waits for its tasks, and leaves no key of it and all of 
     await Promise.all([node.close(), serving]);`;
   expect(await run("deleteTenant", scenario)).toEqual(passed);
 });
+
+test("a limit per customer spaces its jobs, delays no other customer, and runs a job at most twice", async () => {
+  const scenario = `
+    const queue = new Queue(clerk, "hooks");
+    await Promise.all(times(20, () => queue.enqueue("slow")));
+    await Promise.all(times(20, () => queue.enqueue("fast")));
+    const startMs = Date.now();
+    const done = [];
+    let runs = 0;
+    const handle = async (job) => {
+      runs++;
+      await takeTurn(job, job.message, job.message === "slow" ? 3_600_000 : 20);
+      done.push(job.message);
+    };
+    const workers = times(2, () => queue.work(handle, { concurrency: 4 }));
+    await until(() => done.length === 21);
+    assert.ok(Date.now() - startMs >= 19 * 20);
+    await Promise.all(workers.map((worker) => worker.stop()));
+    assert.equal(done.filter((customer) => customer === "slow").length, 1);
+    assert.equal((await queue.counts()).delayed, 19);
+    assert.ok(runs <= 20 + 2 * 20, runs + " runs");`;
+  expect(await run("takeTurn", scenario, 'import { Queue } from "mprpc-raft";')).toEqual(passed);
+});
