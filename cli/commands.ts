@@ -8,7 +8,7 @@ export const commands: CommandTable = {
   ],
   kv: [() => import("./kv.js"), "read, write, watch and lock keys"],
   cron: [() => import("./cron.js"), "show the cron jobs and their last runs"],
-  queue: [() => import("./queue.js"), "show the queues, and retry or discard dead letters"],
+  queue: [() => import("./queue.js"), "show and pause the queues, and manage their jobs"],
   status: [() => import("./status.js"), "show the status of every node"],
   doctor: [() => import("./doctor.js"), "diagnose cluster problems and suggest fixes"],
   admin: [() => import("./admin.js"), "let a browser or Prometheus in, with the shared secret"],

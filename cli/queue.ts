@@ -1,129 +1,121 @@
-/** `mprpc-raft queue`: shows the queues, and retries or discards dead letters. */
+/** `mprpc-raft queue`: shows, pauses and resumes the queues, and shows and changes their jobs. */
 
-import type { ClerkError, Namespace } from "../clerk/index.js";
-import { listQueues, Queue, type JobInfo } from "../clerk/recipes/index.js";
-import { escapeControls } from "../lib/escape.js";
-import { exitCodes, UsageError, type Command } from "./commandLine.js";
-import { formatLines, formatRows, recipeFlags } from "./cron.js";
+import { Queue, type JobState } from "../clerk/recipes/index.js";
+import { exitCodes, parseInteger, UsageError, type Command, type Values } from "./commandLine.js";
 import { parseNamespace } from "./namespaceFlag.js";
 import { getExitCode, withClerk } from "./openClerk.js";
+import { changeDeadLetters, changeJob } from "./queue/changeJobs.js";
+import { formatQueues, jobStates, printDeadLetters, printJob, printJobs } from "./queue/inspect.js";
+import { parsePauseMs, pause, resume } from "./queue/pause.js";
+import type { Target } from "./queue/target.js";
+import { recipeFlags, withNamespaceHint } from "./recipes/namespaces.js";
 
-const flags = { "--all": "all dead letters of the queue, instead of one", ...recipeFlags } as const;
+const defaultLimit = 20;
+
+const flags = {
+  "--state <state>": "only the jobs that are active, waiting, delayed or dead",
+  "--limit <count>": `the maximum number of jobs of each state (default ${defaultLimit})`,
+  "--all": "all jobs that the command applies to, instead of an ID or a limit",
+  "--for <time>": "resume after this time, in ms, s, m, h or d, such as 15m (default: never)",
+  "--force": "pause the queue even if it has no jobs or workers",
+  ...recipeFlags,
+} as const;
 
 const subcommands = {
   list: { description: "list the queues, with the number of jobs in each state" },
+  pause: {
+    operands: "<name>",
+    description: "stop all workers from starting jobs; running jobs finish",
+    flags: ["for", "force"],
+  },
+  resume: { operands: "<name>", description: "end a pause" },
+  jobs: {
+    operands: "<name>",
+    description: "list the jobs, and the process that runs each active one",
+    flags: ["state", "limit", "all"],
+  },
+  show: { operands: "<name> <id>", description: "show a job, with its message and last error" },
+  cancel: { operands: "<name> <id>", description: "delete a waiting or delayed job" },
+  promote: { operands: "<name> <id>", description: "make a delayed job due now" },
   dead: { operands: "<name>", description: "list the dead letters; --json adds their stacks" },
   retry: { operands: "<name> [id]", description: "enqueue a dead letter again", flags: ["all"] },
   discard: { operands: "<name> [id]", description: "delete a dead letter", flags: ["all"] },
 };
 
-const notes = `With --all, a dead letter that fails does not stop the others.
+type Action = keyof typeof subcommands;
+
+const notes = `Times are in UTC. Without --namespace, "list" names on stderr other namespaces
+that have queues. With --all, a dead letter that fails does not stop the others.
 
 Exit codes: 0 success; 1 failure; 2 usage error; 3 a write failed but may have
 been applied.`;
 
-/** How many dead letters are changed at once. The Clerk combines their writes, so that they share a sync. */
-const batchSize = 256;
-
 export const command: Command<typeof flags> = {
   name: "npx mprpc-raft queue",
-  description: "Shows the queues, and manages the jobs that have used up their attempts.",
+  description: "Shows, pauses and resumes the queues, and manages their jobs.",
   notes,
   flags,
   subcommands,
+  suggestions: { get: "show", unpause: "resume", failed: "dead" },
   getExitCode,
-  async run(values, [action, name = "", id], terminal) {
-    const { json = false, all = false } = values;
-    const isChange = action === "retry" || action === "discard";
-    if (isChange && all === (id !== undefined))
-      throw new UsageError("specify either an ID or --all");
+  async run(values, [word, name = "", id], terminal) {
+    const action = word as Action;
+    const { json = false } = values;
     const prefix = parseNamespace(values);
-    let failures: Failure[] = [];
-    const text = await withClerk(values, terminal, {}, async (clerk) => {
+    const execute = action === "list" ? undefined : parseAction(action, values, id);
+    await withClerk(values, terminal, {}, (clerk) => {
       const namespace = clerk.namespace(prefix);
-      if (action === "list") return list(namespace, json);
-      const queue = new Queue(namespace, name);
-      if (!isChange) return listDead(queue, json);
-      let count = 1;
-      if (id === undefined) {
-        // List all of them first, so that a job that fails again is not retried twice.
-        const ids = await queue.listDeadIds();
-        ({ count, failures } = await changeAll(ids, (each) => queue[action](each)));
-      } else if (!(await queue[action](id)))
-        throw new Error(`queue "${name}" has no dead letter ${id}`);
-      return json
-        ? formatLines([{ count }])
-        : `${action === "retry" ? "retried" : "discarded"}: ${count}\n`;
+      if (execute) return execute({ queue: new Queue(namespace, name), name, json, terminal });
+      return withNamespaceHint({ clerk, values, terminal }, "queues", async () =>
+        terminal.writeOut(await formatQueues(namespace, json)),
+      );
     });
-    await terminal.writeOut(text);
-    if (failures.length === 0) return exitCodes.done;
-    // An unknown outcome decides the exit code.
-    const failure = failures.find(({ error }) => error.mayHaveHappened) ?? failures[0]!;
-    const others = failures.length > 1 ? ` and ${failures.length - 1} more` : "";
-    terminal.writeErr(
-      `failed to ${action} ${escapeControls(failure.id)}${others}; run the command again for the remaining dead letters\n`,
-    );
-    throw failure.error;
+    return exitCodes.done;
   },
 };
 
-interface Failure {
-  readonly id: string;
-  readonly error: ClerkError;
-}
-
-/** Counts the changes that succeed. Stops early only in an outage, in which every batch would wait for its timeout. */
-async function changeAll(
-  ids: readonly string[],
-  change: (id: string) => Promise<boolean>,
-): Promise<{ count: number; failures: Failure[] }> {
-  const failures: Failure[] = [];
-  let count = 0;
-  for (let at = 0; at < ids.length; at += batchSize) {
-    const batch = ids.slice(at, at + batchSize);
-    let timeouts = 0;
-    const tryChange = async (id: string): Promise<void> => {
-      try {
-        if (await change(id)) count++;
-      } catch (error) {
-        failures.push({ id, error: error as ClerkError });
-        if (["TIMEOUT", "UNREACHABLE"].includes((error as ClerkError).code)) timeouts++;
-      }
-    };
-    await Promise.all(batch.map(tryChange));
-    if (timeouts === batch.length) break;
+/** Validates the arguments before the cluster is contacted. */
+function parseAction(
+  action: Exclude<Action, "list">,
+  values: Values<typeof flags>,
+  id: string | undefined,
+): (target: Target) => Promise<void> {
+  switch (action) {
+    case "pause": {
+      const durationMs = parsePauseMs(values.for);
+      return (target) => pause(target, durationMs, values.force === true);
+    }
+    case "resume":
+      return resume;
+    case "jobs": {
+      const [states, limit] = [parseStates(values.state), parseLimit(values)];
+      return (target) => printJobs(target, states, limit);
+    }
+    case "show":
+      return (target) => printJob(target, id!);
+    case "dead":
+      return printDeadLetters;
+    case "cancel":
+    case "promote":
+    case "retry":
+    case "discard":
+      if ((values.all === true) === (id !== undefined))
+        throw new UsageError("specify either an ID or --all");
+      return (target) =>
+        id === undefined ? changeDeadLetters(target, action) : changeJob(target, action, id);
   }
-  return { count, failures };
 }
 
-async function list(namespace: Namespace, json: boolean): Promise<string> {
-  const queues = [];
-  for (const name of await listQueues(namespace))
-    queues.push({ name, ...(await new Queue(namespace, name).counts()) });
-  const columns = ["name", "waiting", "delayed", "active", "dead", "workers"] as const;
-  const rows = queues.map((queue) => columns.map((column) => queue[column]));
-  return json
-    ? formatLines(queues)
-    : formatRows(
-        columns.map((it) => it.toUpperCase()),
-        rows,
-      );
+function parseStates(text: string | undefined): readonly JobState[] {
+  const states = jobStates.filter((state) => text === undefined || state === text);
+  if (states.length > 0) return states;
+  throw new UsageError(
+    `--state must be one of ${jobStates.join(", ")}, not ${JSON.stringify(text)}`,
+  );
 }
 
-async function listDead(queue: Queue, json: boolean): Promise<string> {
-  const letters = await readDead(queue);
-  if (json) return formatLines(letters);
-  const rows = letters.map(({ id, attempts, message, error }) => [
-    id,
-    attempts,
-    JSON.stringify(message ?? null).slice(0, 60),
-    error?.split("\n", 1)[0] ?? "",
-  ]);
-  return formatRows(["ID", "ATTEMPTS", "MESSAGE", "ERROR"], rows);
-}
-
-async function readDead(queue: Queue): Promise<JobInfo[]> {
-  const letters = [];
-  for await (const letter of queue.deadLetters()) letters.push(letter);
-  return letters;
+function parseLimit({ limit, all }: Values<typeof flags>): number {
+  if (limit === undefined) return all ? Infinity : defaultLimit;
+  if (all) throw new UsageError("specify either --limit or --all");
+  return parseInteger("--limit", limit, 1, 1_000_000_000);
 }
