@@ -4,7 +4,8 @@ import { getInternals, type Clerk, type ClerkSettings, type NodeStatus } from ".
 import type { Finding } from "../cluster/admin/apiTypes.js";
 import { diagnose, type Verdict } from "../cluster/admin/diagnosis/diagnosis.js";
 import { readJobOverview, type ReadRanges } from "../kvserver/api/admin/jobOverview.js";
-import type { JobName, JobOverview } from "../kvserver/api/admin/storeApiTypes.js";
+import type { JobName, JobOverview, QueueView } from "../kvserver/api/admin/storeApiTypes.js";
+import { formatDuration } from "../lib/duration.js";
 import { escapeControls, printableJson } from "../lib/escape.js";
 import { getDocsCommand } from "../lib/findings.js";
 import { exitCodes, quoteArgument, type Command } from "./commandLine.js";
@@ -25,8 +26,9 @@ computed from the working links.
   warning    the cluster is at risk of an outage
   notice     not urgent
 
-If you may read all keys, it also mentions dead letters, jobs without a worker
-and failed cron jobs. These notes do not affect the verdict or the exit code.`;
+If you may read all keys, it also mentions paused queues, dead letters, jobs
+without a worker and failed cron jobs. These notes do not affect the verdict or
+the exit code.`;
 
 const notes = `Exit codes: 0 healthy, or only notices; 1 warnings or critical problems; 2 usage
 error.`;
@@ -92,19 +94,30 @@ function* describeJobs(
   connection: readonly string[],
 ): Generator<string> {
   if (isTruncated) yield "Only some queues and cron jobs were checked, to limit the load";
-  for (const { dead, waiting, workers, delayedError, listCommand, ...queue } of queues) {
-    if (waiting > 0 && workers === 0)
-      yield `Queue ${quote(queue)} has ${waiting} waiting job${waiting === 1 ? "" : "s"} and no worker`;
-    if (delayedError !== null)
-      yield `The next delayed job of queue ${quote(queue)} has failed: ${delayedError.split("\n", 1)[0]}`;
-    const pasted = listCommand?.replace("queue dead", (it) => [it, ...connection].join(" "));
-    const advice = pasted === undefined ? "" : `. See: ${pasted}`;
-    if (dead > 0)
-      yield `Queue ${quote(queue)} has ${dead} dead letter${dead === 1 ? "" : "s"}${advice}`;
-  }
+  for (const queue of queues) yield* describeQueue(queue, connection);
   for (const { error, ...schedule } of schedules)
     if (error !== null)
       yield `The last run of cron job ${quote(schedule)} failed: ${error.split("\n", 1)[0]}`;
+}
+
+function* describeQueue(queue: QueueView, connection: readonly string[]): Generator<string> {
+  const { dead, waiting, workers, pause, delayedError, listCommand } = queue;
+  const advise = (label: string, text: string | null) =>
+    text === null
+      ? ""
+      : `. ${label}: ${text.replace(/queue \w+/, (start) => [start, ...connection].join(" "))}`;
+  const backlog = `${waiting} waiting job${waiting === 1 ? "" : "s"}`;
+  if (pause !== null) {
+    const duration = pause.leftMs === null ? "" : ` for another ${formatDuration(pause.leftMs)}`;
+    const state = `paused${duration}${waiting > 0 ? `, with ${backlog}` : ""}`;
+    yield `Queue ${quote(queue)} is ${state}${advise("To resume it", pause.resumeCommand)}`;
+  } else if (waiting > 0 && workers === 0) {
+    yield `Queue ${quote(queue)} has ${backlog} and no worker`;
+  }
+  if (delayedError !== null)
+    yield `The next delayed job of queue ${quote(queue)} has failed: ${delayedError.split("\n", 1)[0]}`;
+  if (dead > 0)
+    yield `Queue ${quote(queue)} has ${dead} dead letter${dead === 1 ? "" : "s"}${advise("See", listCommand)}`;
 }
 
 function quote({ name, namespace }: JobName): string {

@@ -7,13 +7,18 @@
 import { getQueueName } from "../../../clerk/locks/waitQueue.js";
 import { cronPrefix, type CronRecord } from "../../../clerk/recipes/cronKeys.js";
 import {
+  getCounterKey,
   getId,
   getKeys,
   getDelayedRanges,
   getDueRanges,
+  getLanes,
+  getPriority,
   getTime,
   parsePosition,
+  pauseKey,
   prefixes,
+  priorities,
   queuesPrefix,
   type JobRecord,
 } from "../../../clerk/recipes/queue/keys.js";
@@ -32,11 +37,14 @@ import {
 } from "../../../proto/keyValue.js";
 import { createRead } from "../../../proto/keyValueParts.js";
 import { KeyRanges } from "../../state/users/keyRanges.js";
+import { ActiveJobReader } from "./activeJobs.js";
+import { decodeValue, parseUntrusted, toNumber, toText } from "./jobValues.js";
 import { formatKey } from "./keyText.js";
 import type {
   DeadLetterView,
   JobName,
   JobOverview,
+  LimitWindowView,
   QueueView,
   ScheduleView,
 } from "./storeApiTypes.js";
@@ -57,11 +65,10 @@ interface Found {
 /** The maximum number of queues, of schedules, and of dead letters in all queues. */
 const maxItems = 200;
 const maxDeadLettersPerQueue = 5;
+const maxLimitsPerQueue = 3;
 const maxKeysPerRead = 200;
 const maxNameBytes = KiB;
-const maxRecordBytes = 64 * KiB;
 const maxErrorLength = 8 * KiB;
-const maxFieldLength = 200;
 const messageBytesShown = 500;
 /** No further queue or schedule is read after this much work. One unit is the cost of counting one key. */
 const maxWork = 2_000_000;
@@ -74,15 +81,16 @@ const schedulePattern = new RegExp(`${cronPrefix}([^/]+)$`);
 
 /**
  * @param readable the keys that the user may read. The result does not depend on any other key.
- * @param maxMessageBytes no further message of a dead letter is read after this many bytes.
+ * @param maxDetailBytes no further message of a dead letter is read after this many bytes. The same limit applies
+ * separately to the keys of active jobs.
  */
 export async function readJobOverview(
   readRanges: ReadRanges,
   nowMs: number,
   readable = new KeyRanges([reservedRange]),
-  maxMessageBytes = 0,
+  maxDetailBytes = 0,
 ): Promise<JobOverview> {
-  const scan = new JobScan(readRanges, nowMs, readable, maxMessageBytes);
+  const scan = new JobScan(readRanges, nowMs, readable, maxDetailBytes);
   for (const range of readable.intersect(reservedRange)) await scan.addRange(range);
   return scan.overview;
 }
@@ -91,12 +99,14 @@ class JobScan {
   readonly overview: JobOverview;
   readonly #readRanges: ReadRanges;
   readonly #readable: KeyRanges;
+  readonly #activeJobs: ActiveJobReader;
   #work = 0;
   #deadLetterCount = 0;
   #messageBytesLeft: number;
 
-  constructor(readRanges: ReadRanges, nowMs: number, readable: KeyRanges, maxMessageBytes: number) {
-    this.#messageBytesLeft = maxMessageBytes;
+  constructor(readRanges: ReadRanges, nowMs: number, readable: KeyRanges, maxDetailBytes: number) {
+    this.#messageBytesLeft = maxDetailBytes;
+    this.#activeJobs = new ActiveJobReader((read) => this.#readDetail(read), maxDetailBytes);
     this.#readRanges = readRanges;
     this.#readable = readable;
     const showsAll = readable.includes(reservedRange);
@@ -149,23 +159,36 @@ class JobScan {
       entries.flatMap(
         ({ key }) => parsePosition(Buffer.from(key).toString("utf8", queue.key.length)) ?? [],
       );
-    const [[dead, workers, active], activeNotDue, notDue, due] = await this.#readGroups(
-      [
-        { ...count({ prefix: prefixes.dead }), limit: maxDeadLettersPerQueue, reverse: true },
-        count({ prefix: prefixes.workers }),
-        count({ prefix: prefixes.claims }),
-      ],
-      // A worker whose clock is ahead may have claimed jobs that are not yet due by this node's clock.
-      getDelayedRanges(prefixes.claims, nowMs).map(count),
-      getDelayedRanges(prefixes.due, nowMs).map(count),
-      getDueRanges(prefixes.due, nowMs).map(count),
-    );
+    const [[pause, dead, workers, active], activeNotDue, notDue, due, newestDead, [gates]] =
+      await this.#readGroups(
+        [
+          { key: join(queue.key, pauseKey), keysOnly: true },
+          count({ prefix: prefixes.dead }),
+          count({ prefix: prefixes.workers }),
+          count({ prefix: prefixes.claims }),
+        ],
+        // A worker whose clock is ahead may have claimed jobs that are not yet due by this node's clock.
+        getDelayedRanges(prefixes.claims, nowMs).map(count),
+        getDelayedRanges(prefixes.due, nowMs).map(count),
+        getDueRanges(prefixes.due, nowMs).map(count),
+        // A dead letter is in the immediate lane of its priority.
+        priorities.map((priority) => ({
+          ...prefixRange(join(queue.key, prefixes.dead, getLanes(priority)[0])),
+          keysOnly: true,
+          limit: maxDeadLettersPerQueue,
+          reverse: true,
+        })),
+        // Only this read returns values. It comes last, because large ones would fill the response.
+        [{ ...prefixRange(join(queue.key, prefixes.gates)), limit: maxLimitsPerQueue }],
+      );
     const dueTimes = due.flatMap(getPositions).map(getTime);
     const deadLetters: DeadLetterView[] = [];
-    for (const position of getPositions(dead!))
+    const newestFirst = newestDead.flatMap(getPositions).sort((a, b) => compareTimes(b, a));
+    for (const position of newestFirst.slice(0, maxDeadLettersPerQueue))
       if (this.#deadLetterCount++ < maxItems)
         deadLetters.push(await this.#readDeadLetter(queue, position));
-    const [nextDelayed] = notDue.flatMap(getPositions).sort((a, b) => getTime(a) - getTime(b));
+    const [nextDelayed] = notDue.flatMap(getPositions).sort(compareTimes);
+    const [paused] = pause!.entries;
     return {
       ...toJobName(queue),
       // Subtract the active jobs, because they are still counted among the jobs that are due or delayed.
@@ -176,6 +199,13 @@ class JobScan {
       workers: workers!.count,
       oldestDueMs: dueTimes.length === 0 ? null : Math.min(...dueTimes),
       delayedError: nextDelayed ? (await this.#readRecord(queue, nextDelayed)).error : null,
+      delayedPriority: nextDelayed ? getPriority(nextDelayed) : null,
+      pause: paused
+        ? { leftMs: paused.ttlMs || null, resumeCommand: formatCommand("resume", queue) }
+        : null,
+      limitWindows: gates!.entries.flatMap((entry) => parseCounter(queue, entry) ?? []),
+      activeJobs: active!.count === 0 ? [] : await this.#activeJobs.list(queue.key),
+      activeCommand: formatCommand("jobs --state active --all", queue),
       deadLetters,
       listCommand: formatCommand("dead", queue),
     };
@@ -193,6 +223,7 @@ class JobScan {
   async #readDeadLetter(queue: Found, position: string): Promise<DeadLetterView> {
     return {
       id: escapeControls(getId(position)),
+      priority: getPriority(position),
       failedMs: getTime(position),
       ...(await this.#readRecord(queue, position)),
       message: await this.#readMessage(queue, position),
@@ -203,11 +234,8 @@ class JobScan {
   /** Messages have a limit of their own, so that large ones don't displace queues from the overview. */
   async #readMessage(queue: Found, position: string): Promise<string | null> {
     if (this.#messageBytesLeft <= 0) return null;
-    await yieldToEventLoop();
-    const [stored] = await this.#readRanges([
-      createRead(join(queue.key, getKeys(position).message)),
-    ]);
-    const value = stored!.entries[0]?.value;
+    const stored = await this.#readDetail({ key: join(queue.key, getKeys(position).message) });
+    const value = stored.entries[0]?.value;
     if (value === undefined) return null;
     this.#messageBytesLeft -= value.length;
     // Streaming omits a character that the limit has cut in two.
@@ -258,6 +286,13 @@ class JobScan {
     return results;
   }
 
+  /** Does not count as work. The caller has a limit of its own. */
+  async #readDetail(read: Partial<RangeRead>): Promise<ReadResult> {
+    await yieldToEventLoop();
+    const [result] = await this.#readRanges([{ ...createRead(), ...read }]);
+    return result!;
+  }
+
   /** Returns false, and marks the overview as truncated, if a limit has been reached. */
   #checkLimits(itemCount = 0, nameBytes = 0): boolean {
     const isWithin = this.#work < maxWork && itemCount < maxItems && nameBytes <= maxNameBytes;
@@ -289,22 +324,18 @@ function toJobName({ namespace, name }: Found): JobName {
   return { namespace: formatKey(namespace), name: formatKey(name) };
 }
 
-/** The fields may have any type: pass them to `toText` or `toNumber`. */
-function parseUntrusted<Fields>(entry: KvEntry | undefined): Partial<Fields> {
-  if (entry === undefined || entry.value.length > maxRecordBytes) return {};
-  try {
-    return (JSON.parse(Buffer.from(entry.value).toString()) as Fields | null) ?? {};
-  } catch {
-    return {};
-  }
+function compareTimes(position: string, other: string): number {
+  return getTime(position) - getTime(other);
 }
 
-function toText(value: unknown, maxLength = maxFieldLength, except = ""): string | null {
-  return typeof value === "string" ? escapeControls(value.slice(0, maxLength), except) : null;
-}
-
-function toNumber(value: unknown): number | null {
-  return Number.isFinite(value) ? (value as number) : null;
+/** Returns undefined unless the entry is the counter of a rate limit. */
+function parseCounter(queue: Found, entry: KvEntry): LimitWindowView | undefined {
+  const key = toLatin1(entry.key.subarray(queue.key.length));
+  const windowMs = Number(/\d{1,16}$/.exec(key)?.[0]);
+  const runs = Number(decodeValue(entry));
+  const isValid =
+    windowMs > 0 && key === getCounterKey(windowMs) && Number.isSafeInteger(runs) && runs > 0;
+  return isValid ? { windowMs, runs } : undefined;
 }
 
 /** Returns null if an operand can't be quoted. The command lacks `-f`, which depends on where it is run. */

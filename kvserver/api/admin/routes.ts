@@ -36,8 +36,8 @@ async function listJobs({ store }: FrontEndParts, { user, controller }: StoreCal
     const results = await readRanges(store, controller, reads);
     return results.map((result) => ({ ...result, entries: decodeEntries(result.chunks) }));
   };
-  const maxMessageBytes = 4 * 1024 ** 2;
-  return readJobOverview(read, dateNow(), user.read, maxMessageBytes);
+  const maxDetailBytes = 4 * 1024 ** 2;
+  return readJobOverview(read, dateNow(), user.read, maxDetailBytes);
 }
 
 function getBytes(query: URLSearchParams, name: string): Buffer {

@@ -136,20 +136,56 @@ export interface JobName {
   name: string;
 }
 
+export type JobPriority = "high" | "normal" | "low";
+
 export interface QueueView
   extends JobName, Record<"waiting" | "delayed" | "active" | "dead" | "workers", number> {
   /** When the oldest waiting or active job became due. */
   oldestDueMs: number | null;
   /** The last failure of the next delayed job, if it waits for a retry. */
   delayedError: string | null;
+  /** The priority of the next delayed job. */
+  delayedPriority: JobPriority | null;
+  /** Null unless the queue is paused. */
+  pause: PauseView | null;
+  /** The current window of each rate limit. Only the workers know how many runs a window allows. */
+  limitWindows: LimitWindowView[];
+  /** The few that have run longest, in that order. They may be omitted to limit the load. */
+  activeJobs: ActiveJobView[];
+  /** Lists all active jobs. */
+  activeCommand: string | null;
   /** The latest few, newest first. */
   deadLetters: DeadLetterView[];
   /** Lists all dead letters. A command is null if one of its arguments has no quoting that is safe in every shell. */
   listCommand: string | null;
 }
 
+export interface PauseView {
+  /** Null if the pause lasts until the queue is resumed. */
+  leftMs: number | null;
+  resumeCommand: string | null;
+}
+
+export interface LimitWindowView {
+  windowMs: number;
+  /** How many runs have started in it. */
+  runs: number;
+}
+
+export interface ActiveJobView {
+  id: string;
+  priority: JobPriority;
+  /** By the worker's clock. */
+  startedMs: number | null;
+  host: string | null;
+  pid: number | null;
+  /** True for a worker of 0.2.0, which reports no start time, host or process ID. */
+  hasOldWorker: boolean;
+}
+
 export interface DeadLetterView {
   id: string;
+  priority: JobPriority;
   failedMs: number;
   attempts: number | null;
   error: string | null;

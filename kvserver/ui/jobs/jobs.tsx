@@ -1,8 +1,10 @@
 import type { RenderableProps } from "preact";
 import type {
+  ActiveJobView,
   DeadLetterView,
   JobName,
   JobOverview,
+  JobPriority,
   QueueView,
   ScheduleView,
 } from "../../api/admin/storeApiTypes.js";
@@ -45,12 +47,22 @@ export function Jobs() {
                 <Failure
                   key={getTitle(it)}
                   title={`Next retry in ${getTitle(it)}`}
+                  priority={it.delayedPriority}
                   error={it.delayedError}
                 />
               ),
           )}
         </div>
       </Card>
+      {queues.some(({ pause }) => pause !== null) && (
+        <Card title="Paused queues">
+          <div class="stack">
+            {queues.map((it) => (
+              <Pause key={getTitle(it)} queue={it} />
+            ))}
+          </div>
+        </Card>
+      )}
       <Card title="Schedules">
         <Table
           columns={["Name", "Schedule", "Last run", "Result", "Next run"]}
@@ -71,6 +83,10 @@ export function Jobs() {
           ))}
         </div>
       )}
+      {/* These cards come and go with every poll, and would move whatever followed them. */}
+      {queues.map(
+        (it) => it.active > 0 && <ActiveJobs key={getTitle(it)} queue={it} nowMs={nowMs} />,
+      )}
     </div>
   );
 }
@@ -80,10 +96,17 @@ function getTitle({ namespace, name }: JobName): string {
 }
 
 function toQueueRow(queue: QueueView, nowMs: number) {
-  const { workers, waiting, oldestDueMs, active, delayed, dead } = queue;
+  const { workers, waiting, oldestDueMs, active, delayed, dead, pause, limitWindows } = queue;
   const cells = [
-    getTitle(queue),
-    <span class={workers === 0 && waiting > 0 ? "badge warning" : ""}>
+    <>
+      {getTitle(queue)} {pause && <span class="badge warning">paused</span>}
+      {limitWindows.map(({ runs, windowMs }) => (
+        <small key={windowMs} class="line">
+          Rate limit: {counted(runs, "run")} in this {count(windowMs)} ms window
+        </small>
+      ))}
+    </>,
+    <span class={workers === 0 && waiting > 0 && pause === null ? "badge warning" : ""}>
       {counted(workers, "worker")}
     </span>,
     count(waiting),
@@ -93,6 +116,67 @@ function toQueueRow(queue: QueueView, nowMs: number) {
     <span class={dead > 0 ? "badge critical" : ""}>{count(dead)}</span>,
   ];
   return { key: getTitle(queue), cells };
+}
+
+function Pause({ queue }: { readonly queue: QueueView }) {
+  const { pause } = queue;
+  if (pause === null) return null;
+  return (
+    <p>
+      <strong>{getTitle(queue)}</strong> is paused
+      {pause.leftMs !== null && ` for another ${span(pause.leftMs)}`}. To resume it:
+      <QueueCommand text={pause.resumeCommand} queue={queue} action="resume" operands="QUEUE" />
+    </p>
+  );
+}
+
+function ActiveJobs({ queue, nowMs }: { readonly queue: QueueView; readonly nowMs: number }) {
+  const { activeJobs, active, activeCommand } = queue;
+  return (
+    <Card title={`Active jobs of ${getTitle(queue)}`} note="longest running first">
+      {activeJobs.length > 0 && (
+        <Table
+          columns={["Job", "Host", "Process", "Started"]}
+          rows={activeJobs.map((job) => toActiveJobRow(job, nowMs))}
+        />
+      )}
+      {active > activeJobs.length && (
+        <p class="quiet">
+          Showing {activeJobs.length} of {count(active)}. To list all:
+          <QueueCommand
+            text={activeCommand}
+            queue={queue}
+            action="jobs --state active --all"
+            operands="QUEUE"
+          />
+        </p>
+      )}
+    </Card>
+  );
+}
+
+function toActiveJobRow(job: ActiveJobView, nowMs: number) {
+  const { id, priority, host, pid, startedMs, hasOldWorker } = job;
+  const cells = [
+    <>
+      {id}
+      <PriorityBadge priority={priority} />
+    </>,
+    hasOldWorker ? <span class="quiet">Not reported by a worker of 0.2.0</span> : (host ?? "–"),
+    pid ?? "–",
+    startedMs === null ? "–" : `${span(nowMs - startedMs)} ago`,
+  ];
+  return { key: id, cells };
+}
+
+function PriorityBadge({ priority }: { readonly priority: JobPriority | null | undefined }) {
+  if (priority !== "high" && priority !== "low") return null;
+  return (
+    <>
+      {" "}
+      <span class="badge notice priority">{priority} priority</span>
+    </>
+  );
 }
 
 function toScheduleRow(schedule: ScheduleView, nowMs: number) {
@@ -117,8 +201,22 @@ function formatNextRun(leftMs: number) {
 
 function DeadLetters({ queue, nowMs }: { readonly queue: QueueView; readonly nowMs: number }) {
   const { deadLetters, dead, listCommand } = queue;
-  const render = ({ id, failedMs, attempts, error, message, retryCommand }: DeadLetterView) => (
-    <Failure key={id} title={id} error={error ?? "(corrupt record)"} message={message}>
+  const render = ({
+    id,
+    priority,
+    failedMs,
+    attempts,
+    error,
+    message,
+    retryCommand,
+  }: DeadLetterView) => (
+    <Failure
+      key={id}
+      title={id}
+      priority={priority}
+      error={error ?? "(corrupt record)"}
+      message={message}
+    >
       It failed {span(nowMs - failedMs)} ago, in attempt {count(attempts)}. To retry it:
       <QueueCommand text={retryCommand} queue={queue} action="retry" operands="QUEUE ID" />
       {/\\[xu]/.test(id) && (
@@ -163,17 +261,19 @@ function QueueCommand({ text, queue, action, operands }: QueueCommandProps) {
 
 interface FailureProps {
   readonly title: string;
+  readonly priority?: JobPriority | null;
   readonly error: string;
   /** The start of a dead letter's message. */
   readonly message?: string | null;
 }
 
 /** Shows the first line of an error, and expands to its stack. */
-function Failure({ title, error, message, children }: RenderableProps<FailureProps>) {
+function Failure({ title, priority, error, message, children }: RenderableProps<FailureProps>) {
   return (
     <details>
       <summary>
-        <span class="failed">{title}</span>: <span class="trouble">{error.split("\n", 1)}</span>
+        <span class="failed">{title}</span>
+        <PriorityBadge priority={priority} />: <span class="trouble">{error.split("\n", 1)}</span>
         {message && <code class="message">{message}</code>}
       </summary>
       <div class="value">

@@ -98,7 +98,15 @@ export function jobs(nowMs: number): JobOverview {
   const counts = { waiting: 200, delayed: 3, active: 0, dead: 1, workers: 0 };
   const retryCommand = "npx mprpc-raft queue retry mail 17";
   const deadLetters = [
-    { id: "17", failedMs: nowMs, attempts: 5, error: script, message: script, retryCommand },
+    {
+      id: "17",
+      priority: "high" as const,
+      failedMs: nowMs,
+      attempts: 5,
+      error: script,
+      message: script,
+      retryCommand,
+    },
   ];
   const queue = {
     namespace: "",
@@ -106,6 +114,11 @@ export function jobs(nowMs: number): JobOverview {
     oldestDueMs: nowMs - 600_000,
     listCommand: null,
     delayedError: null,
+    delayedPriority: null,
+    pause: null,
+    limitWindows: [],
+    activeJobs: [],
+    activeCommand: null,
   };
   const queues = [{ ...queue, ...counts, deadLetters }];
   return { nowMs, queues, schedules: [], showsAll: true, isTruncated: false };

@@ -1,4 +1,5 @@
 import { execFileSync } from "node:child_process";
+import { hostname } from "node:os";
 import { expect, test } from "vitest";
 import type { Namespace } from "../../../../clerk/index.js";
 import { cron, listSchedules, Queue } from "../../../../clerk/recipes/index.js";
@@ -6,6 +7,7 @@ import {
   createPosition,
   getKeys,
   getDelayedRanges,
+  getWorkerKey,
   parsePosition,
   prefixes,
 } from "../../../../clerk/recipes/queue/keys.js";
@@ -53,6 +55,16 @@ async function addDeadLetter(namespace: Namespace, name: string, id: string, tex
   return queue;
 }
 
+/** Stores an active job without running a worker. Both values are empty for a worker of 0.2.0. */
+async function addClaim(clerk: Namespace, name: string, id: string, claim: string, worker: string) {
+  const store = clerk.namespace(`.mprpc/queues/${name}/`);
+  const keys = getKeys(createPosition(id, "normal", Date.now()));
+  const lease = await clerk.lease({ ttlMs: 600_000 });
+  await store.put(keys.due, "");
+  await store.put(getWorkerKey(lease.id), worker, { lease });
+  await store.put(keys.claim, claim, { lease });
+}
+
 test("agrees with the recipes' own readers", async () => {
   const { clerk, read } = await start();
   const queue = await addDeadLetter(clerk, "mail", "é/1");
@@ -84,6 +96,92 @@ test("counts a job once if a worker whose clock is ahead has claimed it early", 
   const counts = { waiting: 1, delayed: 0, active: 1 };
   expect(await queue.counts()).toMatchObject(counts);
   expect((await read()).queues).toMatchObject([counts]);
+});
+
+test("lists the newest dead letters, whatever their priority", async () => {
+  const { clerk, read } = await start();
+  const order = ["low", "high", "normal", "low", "high", "low", "normal", "high"] as const;
+  for (const [at, priority] of order.entries())
+    await clerk.put(
+      `.mprpc/queues/mail/${getKeys(createPosition(`${at}`, priority, at)).dead}`,
+      "",
+    );
+  const deadLetters = [7, 6, 5, 4, 3].map((at) => ({
+    id: `${at}`,
+    failedMs: at,
+    priority: order[at],
+  }));
+  expect((await read()).queues).toMatchObject([{ dead: 8, deadLetters }]);
+});
+
+test("counts the jobs of every priority, and finds the oldest and the next", async () => {
+  const { clerk, read } = await start();
+  const store = clerk.namespace(".mprpc/queues/mail/");
+  for (const [at, priority] of (["low", "high", "normal"] as const).entries())
+    for (const delayMs of [0, 1_000, 1e13]) {
+      const position = createPosition(`${priority}-${delayMs}`, priority, 5 + at, delayMs);
+      await store.put(getKeys(position).due, "");
+      await store.put(getKeys(position).record, JSON.stringify({ error: priority }));
+    }
+  expect((await read()).queues).toMatchObject([
+    { waiting: 6, delayed: 3, oldestDueMs: 5, delayedError: "low", delayedPriority: "low" },
+  ]);
+});
+
+test("lists the active jobs that have run longest, with their process", async () => {
+  const { clerk, read } = await start();
+  const queue = new Queue(clerk, "mail");
+  let runs = 0;
+  queue.work(() => (runs++, hang()), { concurrency: 10, ...quietly });
+  const order = ["low", "high", "low", "high", "low", "high", "high"] as const;
+  for (const [at, priority] of order.entries()) {
+    await queue.enqueue({}, { id: `${at}`, priority });
+    await eventually("the job's start", async () => runs > at);
+  }
+  const run = { host: hostname(), pid: process.pid, startedMs: expect.any(Number) };
+  const activeJobs = order.slice(0, 5).map((priority, at) => ({ id: `${at}`, priority, ...run }));
+  expect((await read()).queues).toMatchObject([{ active: 7, activeJobs }]);
+});
+
+test("finds the longest run among many, and lists none if it can't read them all", async () => {
+  const { clerk, read } = await start();
+  const claim = (name: string, id: string, dueMs: number, value = "1") =>
+    clerk.put(`.mprpc/queues/${name}/${getKeys(createPosition(id, "low", dueMs)).claim}`, value);
+  await claim("a", "first", 2);
+  await Promise.all(Array.from({ length: 500 }, (_, at) => claim("a", `${at}`, 1)));
+  for (let at = 0; at < 12; at++) await claim("b", `${at}`, 1, "1".repeat(MiB));
+  await new Queue(clerk, "c").enqueue({});
+  const { queues, isTruncated } = await read();
+  expect(queues[0]!.activeJobs[0]).toMatchObject({ id: "first" });
+  expect(queues.slice(1)).toMatchObject([{ active: 12, activeJobs: [] }, { waiting: 1 }]);
+  expect(isTruncated).toBe(false);
+});
+
+test("validates, shortens and escapes what claims, workers and counters hold", async () => {
+  const { clerk, read } = await start();
+  await addClaim(
+    clerk,
+    "mail",
+    "a\nb",
+    "1e999",
+    `{"host":"\\u001b${"h".repeat(999)}","pid":1e999}`,
+  );
+  await addClaim(clerk, "mail", "corrupt", "{", '{"host":{},"pid":"1"}');
+  await addClaim(clerk, "mail", "old", "", "");
+  await clerk.put(".mprpc/queues/mail/claims/junk", "1");
+  await clerk.put(".mprpc/queues/mail/gates/limit-1000", "many");
+  await clerk.put(".mprpc/queues/mail/gates/limit-x", "1");
+  const unknown = { startedMs: null, host: null, pid: null };
+  expect((await read()).queues).toMatchObject([
+    {
+      activeJobs: [
+        { ...unknown, id: "a\\x0ab", host: `\\x1b${"h".repeat(199)}`, hasOldWorker: false },
+        { ...unknown, id: "corrupt", hasOldWorker: false },
+        { ...unknown, id: "old", hasOldWorker: true },
+      ],
+      limitWindows: [],
+    },
+  ]);
 });
 
 test("tells a running tick from one whose process has gone", async () => {
@@ -269,6 +367,82 @@ test("doctor mentions jobs that need attention, and keeps its verdict", async ()
     expect(await runInTerminal(queueCommand, pasted)).toMatchObject({ code: 0 });
   });
 });
+
+test("doctor mentions a pause, and does not blame workers for it or for a rate limit", async () => {
+  const { clerk, env } = await start();
+  const stopped = new Queue(clerk.namespace("shop/"), "mail");
+  await stopped.pause();
+  await stopped.enqueue({});
+  await new Queue(clerk, "hooks").pause({ durationMs: 630_000 });
+  const limited = new Queue(clerk, "limited");
+  for (let at = 0; at < 3; at++) await limited.enqueue({});
+  limited.work(() => {}, { limit: { max: 1, windowMs: 600_000 } });
+  await eventually("the first run", async () => (await limited.counts()).waiting === 2);
+  await waitForDiagnosis(async () => {
+    const out = await outputOf(runInTerminal(doctor, [], { env }));
+    expect(out.match(/(?<=^note: ).*/gm)).toEqual([
+      expect.stringMatching(
+        /^Queue "hooks" is paused for another [\d.]+ min\. To resume it: npx mprpc-raft queue resume hooks$/,
+      ),
+      'Queue "mail" in namespace "shop/" is paused, with 1 waiting job. To resume it: npx mprpc-raft queue resume --namespace shop/ mail',
+    ]);
+  });
+});
+
+test.skipIf(chromiumPath === null)(
+  "the Jobs tab shows pauses, rate limits, active jobs and priorities",
+  async () => {
+    const { clerk, link } = await start();
+    await new Queue(clerk, "exports").enqueue({});
+    await new Queue(clerk, "exports").pause();
+    await new Queue(clerk.namespace("shop/"), "hooks").pause({ durationMs: 630_000 });
+    const mail = new Queue(clerk, "mail");
+    await mail.enqueue({}, { id: "bounced", priority: "low" });
+    const failing = mail.work(() => Promise.reject(new Error("no address")), {
+      maxAttempts: 1,
+      ...quietly,
+    });
+    await eventually("a dead letter", async () => (await mail.counts()).dead === 1);
+    await failing.stop();
+    await mail.enqueue({}, { id: "urgent", priority: "high" });
+    const limit = { max: 1, windowMs: 600_000 };
+    await new Promise<void>((resolve) =>
+      mail.work(() => (resolve(), hang()), { limit, ...quietly }),
+    );
+    await addClaim(clerk, "mail", "old", "", "");
+    const html = `<img src=${"x".repeat(100)}>`;
+    await addClaim(clerk, "mail", html, "1e300", JSON.stringify({ host: html, pid: 1 }));
+
+    const viewport = { width: 320, height: 700 };
+    const browser = closeAfterTest(await startBrowser());
+    const { page, warnings } = await openPage(browser, link, { viewport });
+    await page.getByRole("link", { name: "Jobs" }).click();
+    const getRow = (title: string, hasText: string) =>
+      page.getByRole("region", { name: title }).locator("tr", { hasText });
+    await getRow("Queues", "exports").waitFor();
+    expect(await getRow("Queues", "exports").locator(".badge").allInnerTexts()).toEqual(["paused"]);
+    expect(await getRow("Queues", "mail").innerText()).toContain("1 run in this 600,000 ms window");
+    const pauses = page.getByRole("region", { name: "Paused queues" });
+    expect(await pauses.innerText()).toMatch(/hooks in shop\/ is paused for another \d+ min/);
+    expect(await pauses.locator(".command").allInnerTexts()).toEqual([
+      expect.stringMatching(/^npx mprpc-raft queue resume -f \S+ exports$/),
+      expect.stringMatching(/^npx mprpc-raft queue resume -f \S+ --namespace shop\/ hooks$/),
+    ]);
+    expect(await getRow("Active jobs", "urgent").locator("td").allInnerTexts()).toEqual([
+      "urgent high priority",
+      hostname(),
+      `${process.pid}`,
+      expect.stringMatching(/^\d+ (s|min) ago$/),
+    ]);
+    expect(await getRow("Active jobs", "old").innerText()).toContain("worker of 0.2.0");
+    expect(await page.locator("summary", { hasText: "bounced" }).innerText()).toContain(
+      "low priority",
+    );
+    expect(await page.locator("img").count()).toBe(0);
+    expect(await page.evaluate("document.documentElement.scrollWidth")).toBe(viewport.width);
+    expect(warnings).toEqual([]);
+  },
+);
 
 test.skipIf(chromiumPath === null)(
   "the Jobs tab shows stored HTML as text, and fits on a phone",

@@ -1,0 +1,31 @@
+/** Any client may have written the keys of queues and cron jobs. These functions validate, shorten and escape their values. */
+
+import { KiB } from "../../../lib/bytes.js";
+import { escapeControls } from "../../../lib/escape.js";
+import type { KvEntry } from "../../../proto/keyValue.js";
+
+const maxValueBytes = 64 * KiB;
+const maxFieldLength = 200;
+
+/** Returns an empty string if the entry is missing or too large to parse. */
+export function decodeValue(entry: KvEntry | undefined): string {
+  if (entry === undefined || entry.value.length > maxValueBytes) return "";
+  return Buffer.from(entry.value).toString();
+}
+
+/** The fields may have any type: pass them to `toText` or `toNumber`. */
+export function parseUntrusted<Fields>(entry: KvEntry | undefined): Partial<Fields> {
+  try {
+    return (JSON.parse(decodeValue(entry)) as Fields | null) ?? {};
+  } catch {
+    return {};
+  }
+}
+
+export function toText(value: unknown, maxLength = maxFieldLength, except = ""): string | null {
+  return typeof value === "string" ? escapeControls(value.slice(0, maxLength), except) : null;
+}
+
+export function toNumber(value: unknown): number | null {
+  return Number.isFinite(value) ? (value as number) : null;
+}
