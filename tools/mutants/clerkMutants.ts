@@ -466,7 +466,7 @@ export const clerkMutants: readonly Mutant[] = [
     name: "ifAbsent ignores a deleted range",
     breaks: "a transaction commits without the key that it creates",
     layer,
-    file: "clerk/transaction.ts",
+    file: "clerk/writtenKeys.ts",
     from: 'end: noBytes })) presence = "absent";',
     to: "end: noBytes })) continue;",
   },
