@@ -111,6 +111,32 @@ export const workloads: readonly Workload[] = [
     },
   },
   {
+    name: "`transact`, by keys listed and written",
+    size: 400,
+    async prepare({ server, view, keys }) {
+      await putAll(view, keys);
+      const transact = () =>
+        view.transact(async (tx) => {
+          for await (const { key } of tx.list()) tx.put(key, "v");
+          return tx.count();
+        });
+      return () => server.measureCpuMs(transact);
+    },
+  },
+  {
+    name: "`enqueueIn` with IDs, by jobs in one transaction",
+    size: 150,
+    async prepare({ server, view, keys }) {
+      let queues = 0;
+      const enqueue = () => {
+        const [queue, steps] = [new Queue(view, `q${queues++}`), view.transaction()];
+        for (const id of keys) queue.enqueueIn(steps, "v", { id });
+        return steps.commit();
+      };
+      return () => server.measureCpuMs(enqueue);
+    },
+  },
+  {
     name: "`transact` on one key, by concurrent callers",
     size: 50,
     async prepare({ server, view, keys }) {

@@ -4,6 +4,7 @@ import * as bullmq from "bullmq";
 import { Redis } from "ioredis";
 import { Clerk } from "mprpc-raft/clerk";
 import { liveMap, Queue } from "mprpc-raft/recipes";
+import { Server } from "../scaling/server.js";
 import { Cluster, host } from "../support/cluster.js";
 import { keys, runAll } from "../support/load.js";
 import { startRedis } from "../support/redis.js";
@@ -33,11 +34,13 @@ const workloads = [
 const measuredJobs = 10_000;
 let queueCount = 0;
 
-async function startOurs(): Promise<Target> {
-  const nodes = (await (await Cluster.start("mprpc-raft")).listLeaderFirst()).map(({ port }) => ({
-    host,
-    port,
-  }));
+async function startCluster(): Promise<string> {
+  const nodes = await (await Cluster.start("mprpc-raft")).listLeaderFirst();
+  return nodes.map(({ port }) => `${host}:${port}`).join(",");
+}
+
+/** @param nodes addresses, separated by commas. */
+async function connectOurs(nodes: string): Promise<Target> {
   const clerk = new Clerk(nodes);
   await runAll(keys.length, (n) => clerk.put(keys[n]!, value));
   const map = await liveMap(clerk);
@@ -106,11 +109,17 @@ async function measureGets(target: Target, scale: number): Promise<Sample> {
 }
 
 export async function measure({ rounds, scale }: Plan): Promise<Row[]> {
-  const targets = [await startOurs(), await startTheirs()];
-  for (const target of targets) await measureJobs(target, workloads[0]!, scale);
+  const cluster = await connectOurs(await startCluster());
+  const single = await connectOurs((await Server.start()).address);
+  const redis = await startTheirs();
+  const [targets, first] = [[cluster, redis], workloads[0]!];
+  for (const target of [cluster, single, redis]) await measureJobs(target, first, scale);
   const rows = [
     await measureRounds("Gets, live map and ioredis", targets, rounds, (it) =>
       measureGets(it, scale),
+    ),
+    await measureRounds(`${first.name}, on one node`, [single, redis], rounds, (it) =>
+      measureJobs(it, first, scale),
     ),
   ];
   for (const workload of workloads)
