@@ -95,10 +95,7 @@ function parseAction(
       return (target) => printJob(target, id!);
     case "dead":
       return printDeadLetters;
-    case "cancel":
-    case "promote":
-    case "retry":
-    case "discard":
+    default:
       if ((values.all === true) === (id !== undefined))
         throw new UsageError("specify either an ID or --all");
       return (target) =>

@@ -28,6 +28,10 @@ function parseLines(out: string): unknown[] {
     .map((line) => JSON.parse(line) as unknown);
 }
 
+function countRows(table: string): number {
+  return table.trimEnd().split("\n").length - 1;
+}
+
 /** Creates a queue with one job in each state. A job's ID is its state, followed by `suffix`. */
 async function createJobs(name: string, suffix = ""): Promise<Queue> {
   const queue = new Queue(clerk, name);
@@ -125,7 +129,6 @@ test("jobs limits each state, and says so", async () => {
   const queue = new Queue(clerk, "backlog");
   await Promise.all(Array.from({ length: 600 }, (_, at) => queue.enqueue(at)));
   await queue.enqueue("later", { delayMs: 3_600_000 });
-  const countRows = (out: string): number => out.trimEnd().split("\n").length - 1;
   const { out, err } = await run("jobs", "backlog");
   expect(countRows(out)).toBe(21);
   expect(err).toMatch(/^[^\n]*20 of 600 waiting jobs.*--all\n$/);
