@@ -129,7 +129,7 @@ test("counts the jobs of every priority, and finds the oldest and the next", asy
 });
 
 test("lists the active jobs that have run longest, with their process", async () => {
-  const { clerk, read } = await start();
+  const { clerk, read, env } = await start();
   const queue = new Queue(clerk, "mail");
   let runs = 0;
   queue.work(() => (runs++, hang()), { concurrency: 10, ...quietly });
@@ -140,7 +140,11 @@ test("lists the active jobs that have run longest, with their process", async ()
   }
   const run = { host: hostname(), pid: process.pid, startedMs: expect.any(Number) };
   const activeJobs = order.slice(0, 5).map((priority, at) => ({ id: `${at}`, priority, ...run }));
-  expect((await read()).queues).toMatchObject([{ active: 7, activeJobs }]);
+  const { queues } = await read();
+  expect(queues).toMatchObject([{ active: 7, activeJobs }]);
+  const pasted = queues[0]!.activeCommand!.split(" ").slice(3);
+  const out = await outputOf(runInTerminal(queueCommand, pasted, { env }));
+  expect(out.match(/\b(high|low)\b/g)).toHaveLength(7);
 });
 
 test("finds the longest run among many, and lists none if it can't read them all", async () => {
@@ -385,6 +389,14 @@ test("doctor mentions a pause, and does not blame workers for it or for a rate l
         /^Queue "hooks" is paused for another [\d.]+ min\. To resume it: npx mprpc-raft queue resume hooks$/,
       ),
       'Queue "mail" in namespace "shop/" is paused, with 1 waiting job. To resume it: npx mprpc-raft queue resume --namespace shop/ mail',
+    ]);
+  });
+  await waitForDiagnosis(async () => {
+    const out = await outputOf(runInTerminal(doctor, ["-f", env.KV_NODES]));
+    for (const pasted of out.match(/(?<=npx mprpc-raft queue ).*/g) ?? [])
+      await outputOf(runInTerminal(queueCommand, pasted.split(" ")));
+    expect(out.match(/(?<=^note: ).*/gm)).toEqual([
+      'Queue "mail" in namespace "shop/" has 1 waiting job and no worker',
     ]);
   });
 });
