@@ -1,10 +1,11 @@
 /** `mprpc-raft history`: shows or changes the history's retention policy. */
 
 import type { Clerk, Retention } from "../clerk/clerk.js";
-import { formatBytes, KiB, MiB } from "../lib/bytes.js";
+import { formatBytes } from "../lib/bytes.js";
 import { formatDuration } from "../lib/duration.js";
-import { exitCodes, UsageError, type Command } from "./commandLine.js";
+import { exitCodes, type Command } from "./commandLine.js";
 import { clusterFlags, withClerk } from "./openClerk.js";
+import { parseQuantity, sizeUnits, timeUnits } from "./quantity.js";
 
 const description = `Changes the given limits of the cluster's history, and prints both. Watches and
 reads of past revisions need the history. A revision is compacted once it
@@ -26,9 +27,6 @@ const flags = {
     or 8MiB to 32MiB on embedded nodes). It gets less if the data leaves less of the storage quota`,
   ...clusterFlags,
 } as const;
-
-const timeUnits = { ms: 1, s: 1_000, m: 60_000, h: 3_600_000, d: 86_400_000 };
-const sizeUnits = { "": 1, KiB, MiB, GiB: 1024 * MiB };
 
 export const command: Command<typeof flags> = {
   name: "npx mprpc-raft history",
@@ -70,17 +68,4 @@ function describePolicy({ maxAgeMs, maxBytes }: Retention, maxOldBytes: number):
   if (isInitial)
     text += "To keep more, set both limits: --max-bytes alone lowers the age to five minutes.\n";
   return text;
-}
-
-function parseQuantity(
-  flag: string,
-  text: string | undefined,
-  units: Readonly<Record<string, number>>,
-  example: string,
-): number | undefined {
-  if (text === undefined) return undefined;
-  const [, digits, unit = ""] = /^(\d+)([A-Za-z]*)$/.exec(text) ?? [];
-  const quantity = Number(digits) * (units[unit] ?? Number.NaN);
-  if (quantity > 0 && Number.isSafeInteger(quantity)) return quantity;
-  throw new UsageError(`${flag} must be a positive integer and a unit, such as ${example}`);
 }

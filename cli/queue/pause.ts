@@ -2,25 +2,14 @@
 
 import type { QueueCounts } from "../../clerk/recipes/index.js";
 import { formatDuration } from "../../lib/duration.js";
-import { printError, UsageError } from "../commandLine.js";
+import { printError } from "../commandLine.js";
+import { parseQuantity, timeUnits } from "../quantity.js";
 import { formatLines } from "../recipes/output.js";
 import { describeMissingQueue, exists, type Target } from "./target.js";
 
-const timeUnits: Readonly<Record<string, number>> = {
-  ms: 1,
-  s: 1_000,
-  m: 60_000,
-  h: 3_600_000,
-  d: 86_400_000,
-};
-
 /** Returns Infinity if `--for` was not given. */
 export function parsePauseMs(text: string | undefined): number {
-  if (text === undefined) return Infinity;
-  const [, digits, unit = ""] = /^(\d+)([a-z]+)$/.exec(text) ?? [];
-  const ms = Number(digits) * (timeUnits[unit] ?? Number.NaN);
-  if (ms > 0 && Number.isSafeInteger(ms)) return ms;
-  throw new UsageError("--for must be a positive integer and a unit, such as 15m");
+  return parseQuantity("--for", text, timeUnits, "15m") ?? Infinity;
 }
 
 export async function pause(target: Target, durationMs: number, force: boolean): Promise<void> {
