@@ -371,6 +371,14 @@ export const recipeMutants: readonly Mutant[] = [
     to: "",
   },
   {
+    name: "a lost claim lifts a worker's own limit",
+    breaks: "workers that compete in a full store exceed the limit",
+    layer: "jobs",
+    file: "clerk/recipes/queue/gate.ts",
+    from: "if (limit) this.#applyOwnWindow",
+    to: "if (ok && limit) this.#applyOwnWindow",
+  },
+  {
     name: "claim ignores a pause",
     breaks: "a paused queue keeps running",
     layer: "jobs",

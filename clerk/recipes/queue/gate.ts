@@ -99,17 +99,22 @@ export class Gate {
       const untilMs = performance.now() + (blocking.ttlMs ?? Infinity);
       this.#obstacle = { untilMs, stored: { key: blocking.key, revision } };
     }
-    if (ok && limit) this.#countOwnClaim(limit, isCounted);
+    if (limit) this.#applyOwnWindow(limit, ok, isCounted);
     return !ok && blocking !== undefined;
   }
 
-  #countOwnClaim({ max, windowMs }: RateLimit, isCounted: boolean): void {
+  #applyOwnWindow({ max, windowMs }: RateLimit, ok: boolean, isCounted: boolean): void {
     const nowMs = performance.now();
-    if (nowMs >= this.#ownWindow.endMs)
+    if (nowMs >= this.#ownWindow.endMs) {
+      if (!ok) return;
       this.#ownWindow = { endMs: nowMs + windowMs, claims: 0, hasUncounted: false };
+    }
     const window = this.#ownWindow;
-    window.claims++;
-    window.hasUncounted ||= !isCounted;
+    if (ok) {
+      window.claims++;
+      window.hasUncounted ||= !isCounted;
+    }
+    // This also follows a failed claim, whose view of the shared counter lacks the uncounted ones.
     if (!window.hasUncounted) return;
     this.#maxPending = Math.max(1, Math.min(this.#maxPending, max - window.claims));
     if (window.claims >= max) this.#obstacle = { untilMs: window.endMs };
