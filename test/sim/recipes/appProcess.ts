@@ -13,6 +13,7 @@ import { getChannelOptions } from "../servers/simClient.js";
 import { port } from "../sockets/simTcp.js";
 
 const epochMs = Date.UTC(2030, 0, 1);
+const maxDisposeMs = 20_000;
 /** The recipes are asynchronous functions, so only the async context tells which process sets a timer. */
 const current = new AsyncLocalStorage<AppProcess>();
 
@@ -118,6 +119,19 @@ export class AppProcess {
     channel.callMethod = (...call) => this.run(() => callMethod(...call));
     return channel;
   }
+}
+
+/** Stops the faults and the servers, and runs the processes until their recipes have ended. */
+export async function disposeAll(
+  cluster: ServerCluster,
+  apps: readonly AppProcess[],
+): Promise<void> {
+  cluster.faults.stop();
+  for (const server of cluster.nodes) server.retire();
+  for (const app of apps) app.dispose();
+  const untilMs = cluster.clock.now + maxDisposeMs;
+  do await new Promise<void>((resolve) => cluster.settle(resolve));
+  while (cluster.clock.step(untilMs));
 }
 
 /** Replaces all that the recipes use besides their Clerk, until the returned function is called. */

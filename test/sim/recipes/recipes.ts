@@ -11,7 +11,7 @@ import {
   type ServerTuning,
 } from "../servers/serverTuning.js";
 import type { SimServer } from "../servers/simServer.js";
-import { AppProcess, virtualizeHost } from "./appProcess.js";
+import { AppProcess, disposeAll, virtualizeHost } from "./appProcess.js";
 import { patiently, profiles, ttlMs, type Profile, type RecipeContext } from "./context.js";
 import { LeaderWork } from "./leaderWork.js";
 import { checkProgress } from "./progress.js";
@@ -142,14 +142,9 @@ export class Recipes extends Servers {
   override async tearDown(): Promise<void> {
     const cluster = this.#cluster;
     this.#endedMs = cluster.clock.now;
-    cluster.faults.stop();
     this.#context.isHealed = true;
     this.#instances.clear();
-    for (const server of cluster.nodes) server.retire();
-    for (const app of this.#apps) app.dispose();
-    const untilMs = cluster.clock.now + maxStopMs;
-    do await new Promise<void>((resolve) => cluster.settle(resolve));
-    while (cluster.clock.step(untilMs));
+    await disposeAll(cluster, this.#apps);
     await super.tearDown();
     this.#restoreHost();
   }

@@ -1,0 +1,85 @@
+/** The rules of priorities, limits, pauses and postponements, checked against each change of a queue's keys, in order. */
+
+import type { Priority, RateLimit } from "../../../clerk/recipes/index.js";
+import * as keys from "../../../clerk/recipes/queue/keys.js";
+
+export const postponeMs = 1_500;
+
+export interface PlannedJob {
+  readonly priority: Priority;
+  /** Whether it was enqueued before any worker started, so that no delayed watch can hide it. */
+  readonly isEarly: boolean;
+  /** How many of its runs throw a `PostponeError`. */
+  readonly postponements: number;
+  runs: number;
+  /** The time of its latest claim. */
+  claimedMs?: number;
+}
+
+interface Change {
+  readonly key: string;
+  /** Undefined for a deletion. */
+  readonly value: string | undefined;
+}
+
+export class ControlRules {
+  readonly jobs = new Map<string, PlannedJob>();
+  /** What the rules have been put to the test with. */
+  readonly seen = new Set<string>();
+  readonly #limit: RateLimit;
+  readonly #concurrency: number;
+  readonly #check: (condition: boolean, violation: string) => void;
+  #claimsInWindow = 0;
+  #isPaused = false;
+
+  constructor(
+    { limit, concurrency }: { limit: RateLimit; concurrency: number },
+    check: (condition: boolean, violation: string) => void,
+  ) {
+    this.#limit = limit;
+    this.#concurrency = concurrency;
+    this.#check = check;
+  }
+
+  apply({ key, value }: Change): void {
+    if (key === keys.pauseKey) this.#isPaused = value !== undefined;
+    else if (value === undefined) return;
+    else if (key.startsWith(keys.prefixes.gates)) this.#checkWindow(Number(value));
+    else if (key.startsWith(keys.prefixes.claims)) this.#checkClaim(key, Number(value));
+    else if (key.startsWith(keys.prefixes.records)) this.#checkRecord(keys.parseRecord(value)!);
+  }
+
+  #checkWindow(count: number): void {
+    this.#claimsInWindow = count === 1 ? 1 : this.#claimsInWindow + 1;
+    this.#check(this.#claimsInWindow <= this.#limit.max, "a window has too many claims");
+    if (this.#claimsInWindow === this.#limit.max) this.seen.add("limit reached");
+  }
+
+  #checkClaim(key: string, claimedMs: number): void {
+    const position = keys.parsePosition(key)!;
+    const id = keys.getId(position);
+    const job = this.jobs.get(id)!;
+    this.#check(!this.#isPaused, `${id} was claimed during a pause`);
+    this.#check(!keys.isDelayed(position, claimedMs), `${id} was claimed before it was due`);
+    job.claimedMs = claimedMs;
+    const rank = keys.priorities.indexOf(job.priority);
+    const overtaken = [...this.jobs.values()].filter(
+      (it) => it.isEarly && !it.claimedMs && keys.priorities.indexOf(it.priority) < rank,
+    );
+    // The worker's other slots may have sent claims for more urgent jobs, just before a window or a pause ended.
+    this.#check(overtaken.length < this.#concurrency, `${id} has overtaken more urgent jobs`);
+  }
+
+  #checkRecord({ position, attempts, losses }: keys.JobRecord): void {
+    const id = keys.getId(position);
+    const { priority, claimedMs } = this.jobs.get(id)!;
+    this.#check(keys.getPriority(position) === priority, `${id} has lost its priority`);
+    // No handler fails.
+    this.#check(attempts === losses, `postponing ${id} has used an attempt`);
+    if (losses > 0) this.seen.add("run lost");
+    if (keys.isDelayed(position, claimedMs ?? Infinity)) {
+      this.#check(keys.getTime(position) >= claimedMs! + postponeMs, `${id} returns too early`);
+      this.seen.add(`${priority} job postponed`);
+    }
+  }
+}
