@@ -6,8 +6,8 @@
  *
  * The watch reports the jobs of all workers, which is wasted on a worker that is busy anyway. Such a worker stops its
  * watch, and takes its jobs from a `Share`. It resumes the watch when few jobs are left, so it never idles without one.
- * Only the highest priority with due jobs is shared. A few urgent jobs thus resume the watch, and don't wait in the share
- * of a worker that has no free slot.
+ * Only the highest priority with many due jobs is shared. Every worker first tries the few that are more urgent, so they
+ * don't wait in the share of a worker that has no free slot.
  */
 
 import type { KeyValue } from "../../index.js";
@@ -28,7 +28,7 @@ import { mergeLanes, Share } from "./share.js";
 const maxLoadedJobs = 512;
 /** The watch stops once other workers have claimed this many jobs, and this one has not been idle in between. */
 const maxRivalClaims = 64;
-/** The watch resumes when fewer jobs than this are waiting. */
+/** The watch resumes when no priority has this many waiting jobs. */
 const minSharedJobs = 64;
 /** A share is read together with all claims, so the watch continues while there are more than this many. */
 const maxSharedClaims = 2_048;
@@ -145,7 +145,7 @@ export class Backlog {
       const { revision, head, workers } = await this.#readHead(nowMs);
       const rank = workers.findIndex(({ key }) => key === this.#workerKey);
       const isShared = workers.length > 1 && rank >= 0 && this.#claimed.size <= maxSharedClaims;
-      if (isShared && head.length >= minSharedJobs) share.assign(head, rank, workers.length, nowMs);
+      if (isShared && head !== undefined) share.assign(head, rank, workers.length, nowMs);
       else {
         this.#unwatched = undefined;
         this.#levels = createLevels();
@@ -169,9 +169,13 @@ export class Backlog {
     const isWanted = (position: string | undefined): position is string =>
       position !== undefined && this.#isFree(position) && !this.#skipped.has(position);
     const free = pages.map((jobs) => jobs.map(({ key }) => parsePosition(key)).filter(isWanted));
-    const top = free.flat()[0];
-    const level = free.filter(([first]) => first && getPriority(first) === getPriority(top!));
-    return { revision, workers, head: mergeLanes(level).slice(0, wanted) };
+    const levels = priorities.map((priority) =>
+      mergeLanes(free.filter(([first]) => first && getPriority(first) === priority)),
+    );
+    const shared = levels.findIndex(({ length }) => length >= minSharedJobs);
+    if (shared < 0) return { revision, workers };
+    const head = { urgent: levels.slice(0, shared), shared: levels[shared]!.slice(0, wanted) };
+    return { revision, workers, head };
   }
 
   async #peekLanes(nowMs: number, spread: number): Promise<Next> {

@@ -13,23 +13,31 @@ const maxShareAgeMs = 500;
 /** A job stays in its first share for this many further reads, because its worker is usually just about to claim it. */
 const graceReads = 2;
 
+/** The unclaimed jobs that are due, in the order in which they should start. */
+interface Head {
+  /** The jobs of each higher priority. They belong to every share. */
+  readonly urgent: readonly (readonly string[])[];
+  readonly shared: readonly string[];
+}
+
 export class Share {
-  /** Oldest last. */
+  /** The next job is last. */
   #positions: string[] = [];
   #readAtMs = 0;
   /** For each job of the latest read, the number of earlier reads that had found it unclaimed. */
   #sightings = new Map<string, number>();
 
-  /**
-   * @param head the unclaimed jobs that are due, oldest first.
-   * @param rank this worker's index among the `workerCount` workers.
-   */
-  assign(head: readonly string[], rank: number, workerCount: number, nowMs: number): void {
+  /** @param rank this worker's index among the `workerCount` workers. */
+  assign(head: Head, rank: number, workerCount: number, nowMs: number): void {
     const earlier = this.#sightings;
     this.#sightings = new Map();
-    this.#positions = [];
+    this.#positions = head.urgent.flatMap((jobs) => {
+      // Each worker starts with another job, so that they don't all compete for each.
+      const start = Math.floor((jobs.length * rank) / workerCount);
+      return [...jobs.slice(start), ...jobs.slice(0, start)];
+    });
     this.#readAtMs = nowMs;
-    for (const position of head) {
+    for (const position of head.shared) {
       const sightings = earlier.get(position) ?? 0;
       this.#sightings.set(position, sightings + 1);
       const shift = Math.max(0, sightings - graceReads);
@@ -38,7 +46,7 @@ export class Share {
     this.#positions.reverse();
   }
 
-  /** Removes and returns the oldest job. Returns undefined if the head must be read again. */
+  /** Removes and returns the next job. Returns undefined if the head must be read again. */
   take(nowMs: number): string | undefined {
     return Math.abs(nowMs - this.#readAtMs) > maxShareAgeMs ? undefined : this.#positions.pop();
   }

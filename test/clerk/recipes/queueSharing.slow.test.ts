@@ -62,3 +62,17 @@ test("a worker without a free slot stops its watch, and others take its share in
   const maxOvertakes = Math.max(...seen.map((message, at) => at - message));
   expect(maxOvertakes).toBeLessThan(1_500);
 });
+
+test("a trickle of urgent jobs does not make busy workers watch the queue", async () => {
+  const [jobCount, workerCount] = [2_000, 8];
+  const { queue, work } = await startQueue(jobCount);
+  const getEventCount = countEvents();
+  let runs = 0;
+  const handle = async ({ message }: Job<number>): Promise<void> => {
+    if (message % 20 === 0) await queue.enqueue(-1, { priority: "high" });
+    runs++;
+  };
+  for (let at = 0; at < workerCount; at++) work(handle);
+  await eventually("the backlog", async () => runs >= jobCount + jobCount / 20);
+  expect(getEventCount()).toBeLessThan((3 * jobCount * workerCount) / 5);
+});
