@@ -41,6 +41,8 @@ export class Gate {
   /** How many claims are expected to pass the limit. In a new window, one claim finds that out. */
   #maxPending: number;
   #pending = 0;
+  /** When the latest claim was sent, on the monotonic clock. */
+  #sentMs = 0;
   /** This worker's own claims. They are limited too, once the shared counter has missed one. */
   #ownWindow = { endMs: -Infinity, claims: 0, hasUncounted: false };
 
@@ -62,6 +64,7 @@ export class Gate {
   /** Called before a claim is sent. */
   enter(): void {
     this.#pending++;
+    this.#sentMs = performance.now();
   }
 
   /** Called when a claim has ended. */
@@ -96,7 +99,8 @@ export class Gate {
     const blocking = pause ?? (limit && count >= limit.max ? counter : undefined);
     this.#maxPending = limit ? Math.max(1, limit.max - count) : Infinity;
     if (blocking !== undefined) {
-      const untilMs = performance.now() + (blocking.ttlMs ?? Infinity);
+      // The next claim travels as long as this one did. Counting from the reply would add a round trip to each window.
+      const untilMs = this.#sentMs + (blocking.ttlMs ?? Infinity);
       this.#obstacle = { untilMs, stored: { key: blocking.key, revision } };
     }
     if (limit) this.#applyOwnWindow(limit, ok, isCounted);

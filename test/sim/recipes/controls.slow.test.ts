@@ -142,6 +142,7 @@ class ControlledQueue extends Servers {
 
   async #checkRate(): Promise<void> {
     const { max, windowMs } = this.#options.limit;
+    this.#cluster.network.tuning = { ...reliableNetwork, minDelayMs: 8, maxDelayMs: 8 };
     // The first job must start a window.
     await this.#operator.sleep(windowMs);
     await Promise.all(Array.from({ length: timedJobs + 1 }, () => this.#enqueue("timed")));
@@ -214,7 +215,7 @@ test("priorities, limits, pauses and postponements hold while leaders and worker
       disk: healthyDisk,
       maxClockDrift: 0,
       maxTickMs: 0.2,
-      network: { ...reliableNetwork, minDelayMs: 5, maxDelayMs: 6 },
+      network: reliableNetwork,
       faults: {
         maxIntervalMs: 3_000,
         maxDurationMs: 2_000,
