@@ -42,7 +42,7 @@ test.each([
 ])("workers that wait for %s don't poll, and can be stopped", async (_name, pause, runs) => {
   const { queue, work } = await startQueue(20);
   await queue.pause(pause);
-  const handler = vi.fn();
+  const handler = vi.fn<() => void>();
   const options = { limit: { max: 5, windowMs: hourMs }, concurrency: 4, stopTimeoutMs: hourMs };
   const workers = Array.from({ length: 3 }, () => work(handler, options));
   await eventually("the workers", async () => (await queue.counts()).workers === 3);
@@ -56,7 +56,7 @@ test("in a full store, a worker keeps to the limit although others win some of i
   const limit = { max: 12, windowMs: hourMs };
   const { clerk, work } = await startQueue(80, smallQuota.settings);
   await fillStore(clerk);
-  const handlers = Array.from({ length: 5 }, () => vi.fn());
+  const handlers = Array.from({ length: 5 }, () => vi.fn<() => void>());
   for (const handler of handlers) work(handler, { limit, concurrency: 32 });
   const countRuns = () => handlers.map(({ mock }) => mock.calls.length);
   await eventually("the runs", async () => countRuns().every((runs) => runs >= limit.max));
