@@ -182,6 +182,7 @@ const suites: Readonly<Record<Layer, Readonly<Record<SuiteName, readonly string[
       "test/clerk/recipes/cron.test.ts",
       "test/clerk/recipes/queue.test.ts",
       "test/clerk/recipes/queueControls.test.ts",
+      "test/clerk/recipes/queueControls.slow.test.ts",
       "test/clerk/recipes/queueTransact.test.ts",
       "test/clerk/recipes/queue.slow.test.ts",
       "test/clerk/recipes/queueSharing.slow.test.ts",
