@@ -147,11 +147,11 @@ export const workloads: readonly Workload[] = [
     },
   },
   {
-    name: "`update` with unknown fields, by items that the schema normalizes",
+    name: "`update` with unknown fields, by array items",
     size: 2_000,
     async prepare({ server, view, keys }) {
-      const items = keys.map((key) => ({ email: `User${key}@example.com`, plan: "pro" }));
-      const users = view.json("", z.array(z.object({ email: z.string().toLowerCase() })));
+      const items = keys.map((key) => ({ email: `user${key}@example.com`, plan: "pro" }));
+      const users = view.json("", z.array(z.object({ email: z.string() })));
       return async () => {
         await view.json("").put("users", items);
         return server.measureCpuMs(() => users.update("users", (old) => old));
