@@ -101,7 +101,7 @@ test("only transact can replace a job twice", async () => {
 });
 
 test("job.commit(tx) finishes the job in the attempt that commits, and only once", async () => {
-  const { clerk, queue, waitFor } = await open();
+  const { clerk, queue } = await open();
   await queue.enqueue("", { id: "a" });
   const results: unknown[] = [];
   let runs = 0;
@@ -115,7 +115,6 @@ test("job.commit(tx) finishes the job in the attempt that commits, and only once
     results.push(await clerk.transact(count).catch(({ code }) => code));
   });
   await eventually("the handler", async () => results.length === 3);
-  await waitFor(undefined);
   expect([...results, await clerk.get("n")]).toEqual([undefined, undefined, "CHECK_FAILED", "11"]);
 });
 
