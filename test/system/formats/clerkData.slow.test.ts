@@ -5,6 +5,7 @@ import { promisify } from "node:util";
 import { describe, expect, test } from "vitest";
 import type { Clerk } from "../../../clerk/index.js";
 import { cron, listQueues, listSchedules, Queue } from "../../../clerk/recipes/index.js";
+import { getCounterKey } from "../../../clerk/recipes/queue/keys.js";
 import { packageVersion } from "../../../lib/version.js";
 import { reservedPrefix } from "../../../proto/keyValue.js";
 import { eventually } from "../../support/eventually.js";
@@ -12,6 +13,7 @@ import { startNodes } from "../../support/fixtures.js";
 import { ManualClock } from "../../support/manualClock.js";
 import { tempDir } from "../../support/tempDir.js";
 import {
+  hookLimit,
   hourly,
   hourMs,
   limitedClients,
@@ -41,6 +43,7 @@ async function describeLayout(clerk: Clerk): Promise<string[]> {
       lines.push(
         `${key} = ${value}${lease ? " (lease)" : ttlMs ? " (TTL)" : ""}`
           .replace(/"runner":"[^"]*"(.*?) *$/, '"runner":"PROCESS"$1')
+          .replace(/\{"host":.*\}/, "PROCESS")
           .replace(/((?:locks|elections\/cron).* = ).*(?= \(lease)/, "$1PROCESS")
           .replace(/\d{4}(?=-\w{24}\/retried)/, "BACKOFF")
           .replace(/-\w{24}\//, "-UNIQUE/")
@@ -123,4 +126,26 @@ describe.each(readdirSync(fixturesDir))("version %s", (version) => {
     expect(await cache.get("user")).toBe('{"value":"Ada"}');
     expect(await promisify(sessions.get.bind(sessions))("id")).toEqual(session);
   });
+});
+
+const sinceControls = readdirSync(fixturesDir).filter((it) => !["0.1.0", "0.2.0"].includes(it));
+
+test.each(sinceControls)("version %s keeps pauses, rate limits and priorities", async (version) => {
+  const { clock, clerk } = await open(version);
+  const queue = new Queue<string>(clerk.namespace("tenant/"), "hooks");
+  expect(await queue.counts()).toMatchObject({ paused: true, waiting: 2, delayed: 1 });
+  await queue.resume();
+  clock.jump(hourMs);
+  const runs: string[] = [];
+  // The stored window has already had one run, so this limit admits two more.
+  const worker = queue.work(({ id }) => runs.push(id), { limit: { ...hookLimit, max: 3 } });
+  await eventually("two runs", async () => runs.length === 2);
+  await worker.stop();
+  expect(runs).toEqual(["high", "later"]);
+  expect(
+    await clerk
+      .namespace("tenant/")
+      .reserved("queues/hooks/")
+      .get(getCounterKey(hookLimit.windowMs)),
+  ).toBe("3");
 });

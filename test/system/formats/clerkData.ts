@@ -21,6 +21,8 @@ export const session = { cookie: { originalMaxAge: null, path: "/" }, user: "Ada
 /** The second name is long enough to be hashed. */
 export const limitedClients = ["10.0.0.1", "x".repeat(64)];
 
+export const hookLimit = { max: 1, windowMs: centuryMs };
+
 const leased = { ttlMs: 10 * dayMs };
 const tasks = { ...leased, timeoutMs: Infinity, stopTimeoutMs: 1, onError() {} };
 const hang = () => new Promise(() => {});
@@ -47,6 +49,7 @@ export async function writeClerkData(connect: (clock: Clock) => Clerk): Promise<
   const clerk = connect(clock);
   await writeCronRecords(clerk, clock);
   await writeJobs(new Queue(clerk.namespace("app/"), "mail"));
+  await writeControls(new Queue(clerk.namespace("tenant/"), "hooks"));
 
   await clerk.namespace("app/").lock(lockName, leased);
   await clerk.lock("semaphore", { ...leased, permits: 2 });
@@ -91,4 +94,16 @@ async function writeJobs(queue: Queue<string>): Promise<void> {
   await enqueue("active", "active");
   await enqueue("waiting", "waiting");
   await enqueue("delayed", "delayed", hourMs);
+}
+
+/** Leaves a queue paused, at its rate limit, and with jobs of each priority. */
+async function writeControls(queue: Queue<string>): Promise<void> {
+  await queue.enqueue("", { id: "done" });
+  const worker = queue.work(() => {}, { ...tasks, limit: hookLimit });
+  await eventually("a finished job", async () => (await queue.get("done")) === undefined);
+  await worker.stop();
+  await queue.pause();
+  for (const priority of ["low", "high"] as const)
+    await queue.enqueue("", { id: priority, priority });
+  await queue.enqueue("", { id: "later", priority: "high", delayMs: hourMs });
 }
