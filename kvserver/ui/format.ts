@@ -27,22 +27,47 @@ export function latency(ms: number | null): string {
   return `${ms.toFixed(ms >= 0.995 ? 1 : 2)} ms`;
 }
 
-const units: readonly (readonly [name: string, ms: number])[] = [
-  ["year", 365 * 86_400_000],
-  ["day", 86_400_000],
-  ["hour", 3_600_000],
-  ["min", 60_000],
-  ["s", 1000],
+const timeUnits: readonly (readonly [one: string, many: string, ms: number])[] = [
+  ["year", "years", 365 * 86_400_000],
+  ["day", "days", 86_400_000],
+  ["hour", "hours", 3_600_000],
+  ["min", "min", 60_000],
+  ["s", "s", 1000],
+  ["ms", "ms", 1],
 ];
 
-/** Formats a duration in its largest unit: "42 s", "3 min", "12 days". */
+/** Formats a duration in whole seconds and at most two adjacent units: "42 s", "3 min 20 s", "1 day 23 hours". */
 export function span(ms: number): string {
-  const [name, size] = units.find(([, unitMs]) => ms >= unitMs) ?? units.at(-1)!;
-  const value = Math.max(0, Math.floor(ms / size));
-  const hasPlural = name !== "min" && name !== "s";
-  return `${value} ${name}${hasPlural && value !== 1 ? "s" : ""}`;
+  return exactSpan(ms - (ms % 1000), 2);
 }
 
-export function clockTime(atMs: number): string {
+/** Formats a duration without rounding, unless `maxUnits` drops the smaller units: "1 hour 1 s 500 ms". */
+export function exactSpan(ms: number, maxUnits = timeUnits.length): string {
+  const parts: string[] = [];
+  let restMs = ms;
+  for (const [one, many, unitMs] of timeUnits.filter((unit) => unit[2] <= ms).slice(0, maxUnits)) {
+    if (restMs >= unitMs) parts.push(counted(Math.floor(restMs / unitMs), one, many));
+    restMs %= unitMs;
+  }
+  return parts.join(" ") || "0 s";
+}
+
+/** The Swedish locale writes dates in the order of ISO 8601. */
+const isoDate = new Intl.DateTimeFormat("sv");
+const zoneName = new Intl.DateTimeFormat("en", { timeZoneName: "short" });
+
+function timeOfDay(atMs: number): string {
   return new Date(atMs).toTimeString().slice(0, "HH:MM:SS".length);
+}
+
+/** Formats a local time, with its date unless that is today. */
+export function clockTime(atMs: number): string {
+  const date = isoDate.format(atMs);
+  return date === isoDate.format(Date.now()) ? timeOfDay(atMs) : `${date} ${timeOfDay(atMs)}`;
+}
+
+/** Formats a local time in full: "2030-03-01 12:00:00 GMT+1". */
+export function exactTime(atMs: number): string {
+  const zone = zoneName.formatToParts(atMs).find(({ type }) => type === "timeZoneName")!;
+  return `${isoDate.format(atMs)} ${timeOfDay(atMs)} ${zone.value}`;
 }

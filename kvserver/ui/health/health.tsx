@@ -8,6 +8,7 @@ import { describeStaleCause } from "../notices.js";
 import { OtherNodes } from "../otherNodes.js";
 import { useSavedScroll } from "../place.js";
 import { RequestFailure } from "../requestFailure.js";
+import { Time } from "../time.js";
 import { Connectivity } from "./connectivity.js";
 import { Load } from "./load.js";
 import { Nodes } from "./nodes.js";
@@ -53,7 +54,7 @@ function Details({ overview }: { readonly overview: Overview }) {
       <div class="row">
         <div class="stack">
           <ForecastList nowMs={overview.nowMs} />
-          <RecentEvents nowMs={overview.nowMs} timeline={timeline} />
+          <RecentEvents timeline={timeline} />
         </div>
         <Usage figures={overview.usage} />
       </div>
@@ -64,7 +65,7 @@ function Details({ overview }: { readonly overview: Overview }) {
 function ForecastList({ nowMs }: { readonly nowMs: number }) {
   const result = usePolled<Forecasts>("api/forecast", slowPollMs);
   const ahead = result.value?.forecasts.flatMap(({ atMs, ...rest }) =>
-    atMs === null ? [] : [{ ...rest, leftMs: atMs - nowMs }],
+    atMs === null ? [] : [{ ...rest, atMs, leftMs: atMs - nowMs }],
   );
   const soon = ahead?.filter(({ leftMs }) => leftMs < soonDays * dayMs);
   const next = ahead?.[0];
@@ -74,15 +75,25 @@ function ForecastList({ nowMs }: { readonly nowMs: number }) {
       {soon?.length === 0 && (
         <p class="quiet">
           Nothing is expected within {soonDays} days.{" "}
-          {next && `${next.what} in ${span(next.leftMs)}.`}
+          {next && (
+            <>
+              {next.what} <Time atMs={next.atMs}>in {span(next.leftMs)}</Time>.
+            </>
+          )}
         </p>
       )}
       <ul class="entries">
-        {soon?.slice(0, entriesShown).map(({ what, leftMs, why, remedy }) => {
+        {soon?.slice(0, entriesShown).map(({ what, atMs, leftMs, why, remedy }) => {
           const isNow = leftMs < nowWithinMs;
           return (
             <li key={what}>
-              {isNow ? <b class="trouble">now</b> : <span class="quiet">in {span(leftMs)}</span>}
+              {isNow ? (
+                <b class="trouble">now</b>
+              ) : (
+                <span class="quiet">
+                  <Time atMs={atMs}>in {span(leftMs)}</Time>
+                </span>
+              )}
               <div>
                 {what}
                 {!isNow && (
@@ -99,15 +110,8 @@ function ForecastList({ nowMs }: { readonly nowMs: number }) {
   );
 }
 
-interface RecentEventsProps {
-  readonly nowMs: number;
-  readonly timeline: PollResult<TimelineResponse>;
-}
-
-function RecentEvents({ nowMs, timeline }: RecentEventsProps) {
+function RecentEvents({ timeline }: { readonly timeline: PollResult<TimelineResponse> }) {
   const events = timeline.value?.events;
-  const when = (atMs: number) =>
-    nowMs - atMs < dayMs ? clockTime(atMs) : `${span(nowMs - atMs)} ago`;
   return (
     <Card title="Recent events" note="newest first">
       <RequestFailure {...timeline} />
@@ -119,11 +123,13 @@ function RecentEvents({ nowMs, timeline }: RecentEventsProps) {
           return (
             <li key={`${atMs} ${text}`}>
               <time dateTime={iso} title={iso}>
-                {when(atMs)}
+                {clockTime(atMs)}
               </time>
               <div>
                 {text}
-                {history && <span class="quiet">{` (${times} ${when(history.firstMs)})`}</span>}
+                {history && (
+                  <span class="quiet">{` (${times} ${clockTime(history.firstMs)})`}</span>
+                )}
               </div>
             </li>
           );

@@ -3,6 +3,7 @@ import { Card } from "../card.js";
 import { bytes, count, latency, span } from "../format.js";
 import { Icon } from "../icon.js";
 import { Table } from "../table.js";
+import { Time } from "../time.js";
 
 export function Nodes({ overview }: { readonly overview: Overview }) {
   const { nodes, nowMs, findings, term, clusterId } = overview;
@@ -35,7 +36,11 @@ export function Nodes({ overview }: { readonly overview: Overview }) {
             latency(node.syncP99Ms),
             bytes(node.diskFreeBytes),
             bytes(node.memoryBytes),
-            node.startedMs !== null ? span(nowMs - node.startedMs) : "–",
+            node.startedMs !== null ? (
+              <Time atMs={node.startedMs}>{span(nowMs - node.startedMs)}</Time>
+            ) : (
+              "–"
+            ),
             node.version || "–",
           ],
         }))}

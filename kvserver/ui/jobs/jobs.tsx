@@ -16,6 +16,7 @@ import { PausedList } from "../pausedList.js";
 import { useSavedScroll } from "../place.js";
 import { RequestStatus } from "../requestFailure.js";
 import { Table } from "../table.js";
+import { Time, TimeLeft } from "../time.js";
 
 const pollMs = 5000;
 /** Allows for the time that it takes to start a tick, and for clock skew. */
@@ -110,7 +111,7 @@ function toQueueRow(queue: QueueView, nowMs: number) {
       {counted(workers, "worker")}
     </span>,
     count(waiting),
-    oldestDueMs === null ? "–" : span(nowMs - oldestDueMs),
+    oldestDueMs === null ? "–" : <Time atMs={oldestDueMs}>{span(nowMs - oldestDueMs)}</Time>,
     count(active),
     count(delayed),
     <span class={dead > 0 ? "badge critical" : ""}>{count(dead)}</span>,
@@ -124,7 +125,13 @@ function Pause({ queue }: { readonly queue: QueueView }) {
   return (
     <p>
       <strong>{getTitle(queue)}</strong> is paused
-      {pause.leftMs !== null && ` for another ${span(pause.leftMs)}`}. To resume it:
+      {pause.leftMs !== null && (
+        <>
+          {" "}
+          for another <TimeLeft ms={pause.leftMs} />
+        </>
+      )}
+      . To resume it:
       <QueueCommand text={pause.resumeCommand} queue={queue} action="resume" operands="QUEUE" />
     </p>
   );
@@ -164,7 +171,7 @@ function toActiveJobRow(job: ActiveJobView, nowMs: number) {
     </>,
     hasOldWorker ? <span class="quiet">Not reported by a worker of 0.2.0</span> : (host ?? "–"),
     pid ?? "–",
-    startedMs === null ? "–" : `${span(nowMs - startedMs)} ago`,
+    startedMs === null ? "–" : <Time atMs={startedMs}>{span(nowMs - startedMs)} ago</Time>,
   ];
   return { key: id, cells };
 }
@@ -187,9 +194,9 @@ function toScheduleRow(schedule: ScheduleView, nowMs: number) {
     <>
       <code>{expression ?? "(corrupt record)"}</code> <small>{timeZone}</small>
     </>,
-    lastMs === null ? "–" : `${span(nowMs - lastMs)} ago`,
+    lastMs === null ? "–" : <Time atMs={lastMs}>{span(nowMs - lastMs)} ago</Time>,
     <span class={hasFailed ? "badge critical" : ""}>{status ?? "–"}</span>,
-    nextMs === null ? "–" : formatNextRun(nextMs - nowMs),
+    nextMs === null ? "–" : <Time atMs={nextMs}>{formatNextRun(nextMs - nowMs)}</Time>,
   ];
   return { key: getTitle(schedule), cells };
 }
@@ -217,7 +224,8 @@ function DeadLetters({ queue, nowMs }: { readonly queue: QueueView; readonly now
       error={error ?? "(corrupt record)"}
       message={message}
     >
-      It failed {span(nowMs - failedMs)} ago, in attempt {count(attempts)}. To retry it:
+      It failed <Time atMs={failedMs}>{span(nowMs - failedMs)} ago</Time>, in attempt{" "}
+      {count(attempts)}. To retry it:
       <QueueCommand text={retryCommand} queue={queue} action="retry" operands="QUEUE ID" />
       {/\\[xu]/.test(id) && (
         <small class="line">

@@ -3,9 +3,10 @@ import { maxListed, type KeyVersion, type KeyView } from "../../api/admin/storeA
 import { usePolled } from "../api.js";
 import { Command } from "../command.js";
 import { isVisible } from "../focus.js";
-import { bytes, count, span } from "../format.js";
+import { bytes, count } from "../format.js";
 import { PausedList } from "../pausedList.js";
 import { RequestStatus } from "../requestFailure.js";
+import { TimeLeft } from "../time.js";
 import { decodeKey, maxQueryLength } from "./base64.js";
 import { formatJson } from "./json.js";
 
@@ -72,7 +73,7 @@ function Current({ view }: { readonly view: KeyView }) {
     Version: count(version),
     "Created at revision": count(createRevision),
     "Modified at revision": count(revision),
-    ...(ttlMs !== null && { "Expires in": span(ttlMs) }),
+    ...(ttlMs !== null && { "Expires in": <TimeLeft ms={ttlMs} /> }),
     ...(lease !== null && { Lease: lease }),
   };
   return (

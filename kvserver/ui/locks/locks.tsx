@@ -6,10 +6,11 @@ import {
 } from "../../api/admin/storeApiTypes.js";
 import { usePolled } from "../api.js";
 import { Card } from "../card.js";
-import { count, span } from "../format.js";
+import { count, exactSpan, span } from "../format.js";
 import { useSavedScroll } from "../place.js";
 import { RequestStatus } from "../requestFailure.js";
 import { Table } from "../table.js";
+import { TimeLeft } from "../time.js";
 
 const pollMs = 2000;
 
@@ -36,7 +37,7 @@ export function Locks({ isStale }: { readonly isStale: boolean }) {
   const getOwnerCell = ({ owner }: LeaseView) => (hasOwners ? [owner || "–"] : []);
   // Only the leader expires leases, so a node without one can't tell how long they have left.
   const formatTimeLeft = ({ leftMs }: LeaseView) =>
-    isStale || error !== null ? "unknown" : span(leftMs);
+    isStale || error !== null ? "unknown" : <TimeLeft ms={leftMs} />;
   return (
     <div class="stack">
       {status}
@@ -84,7 +85,7 @@ export function Locks({ isStale }: { readonly isStale: boolean }) {
               renderKeys(lease),
               <code>{lease.id}</code>,
               ...getOwnerCell(lease),
-              span(lease.ttlMs),
+              exactSpan(lease.ttlMs),
               formatTimeLeft(lease),
             ],
           }))}

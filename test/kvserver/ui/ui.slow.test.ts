@@ -202,7 +202,7 @@ describe.skipIf(chromiumPath === null)("the admin UI", () => {
     expect((await lock.getByRole("cell").allTextContents()).slice(1, 5)).toEqual([
       expect.stringContaining("worker-2, PID 4711"),
       "import",
-      "3 min",
+      "3 min 20 s",
       "3",
     ]);
     await page.getByRole("cell", { name: "≥ 2 hours" }).waitFor();

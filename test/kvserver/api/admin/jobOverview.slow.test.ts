@@ -444,7 +444,7 @@ test.skipIf(chromiumPath === null)(
       "urgent high priority",
       hostname(),
       `${process.pid}`,
-      expect.stringMatching(/^\d+ (s|min) ago$/),
+      expect.stringMatching(/^\d+ (s|min|min \d+ s) ago\n\d{4}-/),
     ]);
     expect(await getRow("Active jobs", "old").innerText()).toContain("worker of 0.2.0");
     expect(await page.locator("summary", { hasText: "bounced" }).innerText()).toContain(
