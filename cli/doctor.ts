@@ -4,11 +4,12 @@ import { getInternals, type Clerk, type ClerkSettings, type NodeStatus } from ".
 import type { Finding } from "../cluster/admin/apiTypes.js";
 import { diagnose, type Verdict } from "../cluster/admin/diagnosis/diagnosis.js";
 import { readJobOverview, type ReadRanges } from "../kvserver/api/admin/jobOverview.js";
+import { getQueueCommand } from "../kvserver/api/admin/queueCommand.js";
 import type { JobName, JobOverview, QueueView } from "../kvserver/api/admin/storeApiTypes.js";
 import { formatDuration } from "../lib/duration.js";
 import { escapeControls, printableJson } from "../lib/escape.js";
 import { getDocsCommand } from "../lib/findings.js";
-import { exitCodes, quoteArgument, type Command } from "./commandLine.js";
+import { exitCodes, formatLocalCommand, type Command } from "./commandLine.js";
 import {
   clusterFlags,
   listClusterFlags,
@@ -80,7 +81,7 @@ async function readJobNotes(
   const options = calls.withSharedDeadline({ timeoutMs });
   const read: ReadRanges = async (reads) =>
     (await calls.read("doctor", { reads }, options)).results;
-  const connection = listClusterFlags(values).map(quoteArgument);
+  const connection = listClusterFlags(values);
   const all = await readJobOverview(read, Date.now()).then(
     (jobs) => [...describeJobs(jobs, connection)],
     () => [],
@@ -101,23 +102,21 @@ function* describeJobs(
 }
 
 function* describeQueue(queue: QueueView, connection: readonly string[]): Generator<string> {
-  const { dead, waiting, workers, pause, delayedError, listCommand } = queue;
-  const advise = (label: string, text: string | null) =>
-    text === null
-      ? ""
-      : `. ${label}: ${text.replace(/queue \w+/, (start) => [start, ...connection].join(" "))}`;
+  const { dead, waiting, workers, pause, delayedError } = queue;
+  const advise = (label: string, action: string): string =>
+    `. ${label}: ${formatLocalCommand(getQueueCommand(action, queue), connection)}`;
   const backlog = `${waiting} waiting job${waiting === 1 ? "" : "s"}`;
   if (pause !== null) {
     const duration = pause.leftMs === null ? "" : ` for another ${formatDuration(pause.leftMs)}`;
     const state = `paused${duration}${waiting > 0 ? `, with ${backlog}` : ""}`;
-    yield `Queue ${quote(queue)} is ${state}${advise("To resume it", pause.resumeCommand)}`;
+    yield `Queue ${quote(queue)} is ${state}${advise("To resume it", "resume")}`;
   } else if (waiting > 0 && workers === 0) {
     yield `Queue ${quote(queue)} has ${backlog} and no worker`;
   }
   if (delayedError !== null)
     yield `The next delayed job of queue ${quote(queue)} has failed: ${delayedError.split("\n", 1)[0]}`;
   if (dead > 0)
-    yield `Queue ${quote(queue)} has ${dead} dead letter${dead === 1 ? "" : "s"}${advise("See", listCommand)}`;
+    yield `Queue ${quote(queue)} has ${dead} dead letter${dead === 1 ? "" : "s"}${advise("See", "dead")}`;
 }
 
 function quote({ name, namespace }: JobName): string {

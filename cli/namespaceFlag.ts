@@ -2,7 +2,8 @@
 
 import { lacksSeparator } from "../clerk/checks.js";
 import { toHex } from "../lib/bytes.js";
-import { quoteArgument, UsageError } from "./commandLine.js";
+import { formatWords } from "../lib/shellCommand.js";
+import { UsageError } from "./commandLine.js";
 import { parseBytes, quoted, type Notation } from "./kv/notation.js";
 
 interface NamespaceValues extends Notation {
@@ -21,7 +22,7 @@ export function parseNamespace({ namespace = "", ...notation }: NamespaceValues)
   if (endsInByte || !lacksSeparator(namespace)) return prefix;
   throw new UsageError(
     `the prefix ${quoted(namespace)} would also cover the keys of ${quoted(`${namespace}2`)}. ` +
-      `End a new prefix with a separator: --namespace ${quoteArgument(`${namespace}/`)}. If it already ` +
+      `End a new prefix with a separator: ${formatWords(["--namespace", `${namespace}/`], process.platform)}. If it already ` +
       `holds keys, which a separator would hide, pass it as bytes: --namespace hex:${toHex(prefix)}`,
   );
 }

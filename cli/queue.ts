@@ -1,7 +1,9 @@
 /** `mprpc-raft queue`: shows, pauses and resumes the queues, and shows and changes their jobs. */
 
+import { isUtf8 } from "node:buffer";
 import { Queue, type JobState } from "../clerk/recipes/index.js";
 import { exitCodes, parseInteger, UsageError, type Command, type Values } from "./commandLine.js";
+import { parseBytes, quoted } from "./kv/notation.js";
 import { parseNamespace } from "./namespaceFlag.js";
 import { getExitCode, withClerk } from "./openClerk.js";
 import { changeDeadLetters, changeJob } from "./queue/changeJobs.js";
@@ -18,6 +20,7 @@ const flags = {
   "--all": "all jobs that the command applies to, instead of an ID or a limit",
   "--for <time>": "resume after this time, in ms, s, m, h or d, such as 15m (default: never)",
   "--force": "pause the queue even if it has no jobs or workers",
+  "--escaped": "\\xNN denotes one byte in the name, the ID and the namespace; a backslash is \\x5c",
   ...recipeFlags,
 } as const;
 
@@ -58,7 +61,8 @@ export const command: Command<typeof flags> = {
   subcommands,
   suggestions: { get: "show", unpause: "resume", failed: "dead" },
   getExitCode,
-  async run(values, [word, name = "", id], terminal) {
+  async run(values, [word, ...operands], terminal) {
+    const [name = "", id] = values.escaped === true ? operands.map(unescapeOperand) : operands;
     const action = word as Action;
     const { json = false } = values;
     const prefix = parseNamespace(values);
@@ -73,6 +77,12 @@ export const command: Command<typeof flags> = {
     return exitCodes.done;
   },
 };
+
+function unescapeOperand(operand: string): string {
+  const bytes = Buffer.from(parseBytes(operand, { escaped: true }));
+  if (isUtf8(bytes)) return bytes.toString();
+  throw new UsageError(`a name or an ID must be UTF-8, which ${quoted(operand)} is not`);
+}
 
 /** Validates the arguments before the cluster is contacted. */
 function parseAction(

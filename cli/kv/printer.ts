@@ -2,7 +2,8 @@
 
 import type { KeyValue, WatchEvent } from "../../clerk/index.js";
 import { printableJson } from "../../lib/escape.js";
-import { quotePosix, type Terminal } from "../commandLine.js";
+import { formatWords } from "../../lib/shellCommand.js";
+import type { Terminal } from "../commandLine.js";
 import { getColumnWidth } from "../table.js";
 import { displayBytes, encodeBytes, type Notation } from "./notation.js";
 
@@ -44,7 +45,7 @@ export class Printer {
   /** Prints `NAME=value` lines in shell assignment syntax. */
   async variables(variables: Readonly<Record<string, string>>): Promise<void> {
     const lines = Object.entries(variables).map(
-      ([name, value]) => `${name}=${quotePosix(value)}\n`,
+      ([name, value]) => `${name}=${formatWords([value])}\n`,
     );
     await this.#terminal.writeOut(lines.join(""));
   }

@@ -1,11 +1,9 @@
 /** Finds deletes in the history, and explains how to undo them. */
 
-import { lacksSeparator } from "../../clerk/checks.js";
 import { getInternals, type Clerk } from "../../clerk/clerk.js";
 import { Changes } from "../../clerk/watch/changes.js";
-import { toHex } from "../../lib/bytes.js";
 import { getErrorCode } from "../../lib/errors.js";
-import { escapeBytes } from "../../lib/escape.js";
+import { getNamespaceFlag } from "../../lib/shellCommand.js";
 import { prefixRange, skipReserved, type WatchEvent } from "../../proto/keyValue.js";
 import { exitCodes, printError } from "../commandLine.js";
 import { formatKvCommand, type KvContext } from "./kvContext.js";
@@ -42,25 +40,15 @@ export async function printUndoAdvice(
   if (!isRetained) return printError(terminal, `${warning}. To undo it, ${backupAdvice}`);
   if (isOverLimit)
     printError(terminal, `${warning}. After the next write, only a backup can undo it`);
-  const scope = namespace.length === 0 ? [] : ["--namespace", formatNamespace(namespace)];
-  const operand = escapeBytes(prefix);
+  const scope = getNamespaceFlag(namespace);
   // A pipe would not do: the import's writes can compact the revision that the export is reading.
   const file = `deleted-${revision}.jsonl`;
-  const source = [
-    ...scope,
-    "--output",
-    file,
-    "--revision",
-    String(revision - 1),
-    ...(operand.includes("\\") ? ["--escaped"] : []),
-    ...(operand.startsWith("-") ? ["--"] : []),
-    operand,
-  ];
+  const flags = [...scope, "--output", file, "--revision", String(revision - 1)];
   // If the export fails because the file exists, that file may be of another cluster, so the import must not run.
   terminal.writeErr(
     `To undo this while the history still holds revision ${revision - 1}, run with the same environment variables:\n` +
-      `  ${formatKvCommand(context, "export", source)} &&\n` +
-      `  ${formatKvCommand(context, "import", [...scope, file])}\n`,
+      `  ${formatKvCommand(context, "export", { flags, operands: [prefix] })} &&\n` +
+      `  ${formatKvCommand(context, "import", { flags: scope, operands: [file] })}\n`,
   );
 }
 
@@ -68,12 +56,6 @@ export async function printUndoAdvice(
 async function isHistoryOverLimit(root: Clerk): Promise<boolean> {
   const nodes = await root.status({ timeoutMs: statusTimeoutMs });
   return nodes.some(({ status }) => status && status.historyBytes > status.historyLimitBytes);
-}
-
-/** Returns a form that means the same with and without `--escaped`. */
-function formatNamespace(namespace: Uint8Array): string {
-  const text = escapeBytes(namespace);
-  return text.includes("\\") || lacksSeparator(text) ? `hex:${toHex(namespace)}` : text;
 }
 
 /** `mprpc-raft kv deletes`. A watch reports only every few seconds that it has no more events, so this can take as long. */

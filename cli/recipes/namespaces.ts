@@ -1,12 +1,11 @@
 /** Chooses the namespace for `cron` and `queue`, and points to the others if the user has not named one. */
 
-import { lacksSeparator } from "../../clerk/checks.js";
 import { getInternals, type Clerk } from "../../clerk/clerk.js";
 import { readJobOverview, type ReadRanges } from "../../kvserver/api/admin/jobOverview.js";
 import { parseKey } from "../../kvserver/api/admin/keyText.js";
-import { toHex } from "../../lib/bytes.js";
 import { getErrorCode, getErrorMessage } from "../../lib/errors.js";
-import { printError, quoteArgument, type Terminal, type Values } from "../commandLine.js";
+import { formatWords, getNamespaceFlag } from "../../lib/shellCommand.js";
+import { printError, type Terminal, type Values } from "../commandLine.js";
 import { clusterFlags, parseTimeout } from "../openClerk.js";
 
 export const recipeFlags = {
@@ -59,18 +58,13 @@ async function describeOthers(
   others.delete("");
   const lines = [...others]
     .slice(0, maxNamespaces)
-    .map((namespace) => `  --namespace ${formatPrefix(parseKey(namespace))}`);
+    .map(
+      (namespace) => `  ${formatWords(getNamespaceFlag(parseKey(namespace)), process.platform)}`,
+    );
   if (others.size > maxNamespaces) lines.push(`  and ${others.size - maxNamespaces} more`);
   if (others.size > 0)
     lines.unshift(`Other namespaces have ${nouns[kind]}. To list them, pass one of:`);
   if (overview.isTruncated)
     lines.push(`Only some namespaces were searched, to limit the load. ${advice}`);
   return lines.map((line) => `${line}\n`).join("");
-}
-
-/** Returns a shell word that `parseNamespace` turns into `prefix`. It is text only if no shell acts on it within quotes. */
-function formatPrefix(prefix: Uint8Array): string {
-  const text = Buffer.from(prefix).toString();
-  const isText = /^[\p{L}\p{N} _./:@+=,#{}-]+$/u.test(text) && !lacksSeparator(text);
-  return isText ? quoteArgument(text) : `hex:${toHex(prefix)}`;
 }

@@ -1,34 +1,55 @@
 /** Commands that the user may paste into a shell. */
 
-import { useContext } from "preact/hooks";
+import { useContext, useRef, useState } from "preact/hooks";
 import type { NodeView, Overview } from "../../cluster/admin/apiTypes.js";
+import { formatCliCommand, type CliCommand } from "../../lib/shellCommand.js";
 import { LiveContext } from "./live.js";
 
-/** Matches a command that connects to the cluster, up to the place for `-f`. */
-const clientCommand =
-  /^npx mprpc-raft ((queue|kv) \w+|admin link( http\S+)?|(doctor|status|history|member|user)\b.*)/;
+/** The commands in a finding's remedy that connect to the cluster. */
+const clientCommands = new Set(["admin", "doctor", "history", "member", "status", "user"]);
 
-interface CommandProps {
-  readonly text: string;
-  /** The placeholders in `text`, as a phrase. */
-  readonly fillIn?: string;
-}
-
-/** Shows a command on its own line, and what it needs besides. */
-export function Command({ text, fillIn }: CommandProps) {
+/** Shows a command that connects to the cluster on its own line, and what it needs besides. */
+export function Command(command: CliCommand) {
   const { overview } = useContext(LiveContext);
-  const target = getTarget(text, overview);
+  const target = getTarget(command.words, overview);
+  const text = formatCliCommand(command, { connection: ["-f", target] });
   return (
     <>
-      <code class="command">{addTarget(text, overview)}</code>
+      <Copyable key={text} text={text} />
       <small class="line">
-        {fillIn && `Fill in ${fillIn}, quoted for your shell. `}
+        {text.includes("'") && "It is quoted for a POSIX shell. "}
         {target === "DATA_DIR" && "Replace DATA_DIR with the dataDir of a running node."}
         {target === "FILE" && "Replace FILE with the config file, or an embedded node's dataDir. "}
         {target !== "DATA_DIR" &&
           "If the cluster has a secret, certificates or users, set KV_SECRET, KV_CERTS or KV_LOGIN."}
       </small>
     </>
+  );
+}
+
+function Copyable({ text }: { readonly text: string }) {
+  const code = useRef<HTMLElement>(null);
+  const [outcome, setOutcome] = useState("");
+  const copy = async (): Promise<void> => {
+    try {
+      await navigator.clipboard.writeText(text);
+      setOutcome("Copied");
+    } catch {
+      // Only a page on localhost or HTTPS has access to the clipboard.
+      if (code.current !== null) getSelection()?.selectAllChildren(code.current);
+      setOutcome("Selected: press Ctrl+C or ⌘C");
+    }
+  };
+  return (
+    <span class="copyable">
+      <code class="command" ref={code}>
+        {text}
+      </code>
+      <button type="button" onClick={() => void copy()} onBlur={() => setOutcome("")}>
+        Copy command
+      </button>{" "}
+      <small aria-live="polite">{outcome}</small>
+    </span>
   );
 }
 
@@ -44,7 +65,7 @@ export function WithCommands({ text }: { readonly text: string }) {
         const [command = "", punctuation] = part.split('"');
         return (
           <span class="phrase">
-            <code>{addTarget(command, overview)}</code>
+            <code>{formatRemedy(command, overview)}</code>
             {punctuation}
           </span>
         );
@@ -53,22 +74,26 @@ export function WithCommands({ text }: { readonly text: string }) {
   );
 }
 
-function addTarget(command: string, overview: Overview | null): string {
-  if (command.endsWith(" --help")) return command;
-  return command.replace(clientCommand, (start) => `${start} -f ${getTarget(command, overview)}`);
+/** A remedy is prose, whose commands consist of plain words. */
+function formatRemedy(command: string, overview: Overview | null): string {
+  const words = command.split(" ").slice(2);
+  const connects =
+    command.startsWith("npx mprpc-raft ") &&
+    clientCommands.has(words[0]!) &&
+    !words.includes("--help");
+  if (!connects) return command;
+  return formatCliCommand({ words }, { connection: ["-f", getTarget(words, overview)] });
 }
 
 /** Returns the value for `-f`: the addresses of the nodes, or a placeholder. */
-function getTarget(command: string, overview: Overview | null): string {
+function getTarget(words: readonly string[], overview: Overview | null): string {
   if (overview === null) return "FILE";
   if (overview.isEmbedded) return "DATA_DIR";
   // Without a secret, a link works only on the node that has issued it.
-  const isNeeded = ({ isSelf }: NodeView) => isSelf || !command.startsWith("npx mprpc-raft admin");
+  const isNeeded = ({ isSelf }: NodeView) => isSelf || words[0] !== "admin";
   const list = overview.nodes
     .filter(isNeeded)
     .flatMap(({ addresses }) => addresses.slice(0, 1))
     .join(",");
-  if (/^\w[\w.:,-]*$/.test(list)) return list;
-  // A shell would expand the brackets of an IPv6 address.
-  return /^[\w[][\w.:,[\]-]*$/.test(list) ? `"${list}"` : "FILE";
+  return /^[\w[][\w.:,[\]-]*$/.test(list) ? list : "FILE";
 }

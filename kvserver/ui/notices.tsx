@@ -42,7 +42,7 @@ export function Disconnected({ live }: { readonly live: Live }) {
       ) : (
         <p>
           To diagnose the cluster, run:
-          <Command text="npx mprpc-raft doctor" />
+          <Command words={["doctor"]} />
         </p>
       )}
     </Banner>

@@ -14,13 +14,13 @@ export function LoginAdvice() {
     return (
       <p>
         To log in, open the link that this command prints:
-        <Command text={`npx mprpc-raft admin link ${origin}${pathname}`} />
+        <Command words={["admin", "link", origin + pathname]} />
       </p>
     );
   return (
     <p>
       To log in, run this command, and append the link's <code>#token=…</code> to this page's URL:
-      <Command text="npx mprpc-raft admin link" />
+      <Command words={["admin", "link"]} />
     </p>
   );
 }

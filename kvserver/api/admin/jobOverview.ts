@@ -73,7 +73,6 @@ const messageBytesShown = 500;
 /** No further queue or schedule is read after this much work. One unit is the cost of counting one key. */
 const maxWork = 2_000_000;
 const workPer = { request: 1_000, entry: 32, byte: 1 / 4 };
-const plainWord = /^[\w./:][\w./:@+-]*$/;
 
 // A namespace is an arbitrary prefix, so it can only be recognized by what follows it.
 const queuePattern = new RegExp(`${queuesPrefix}([^/]+)/(?=${Object.values(prefixes).join("|")})`);
@@ -200,14 +199,10 @@ class JobScan {
       oldestDueMs: dueTimes.length === 0 ? null : Math.min(...dueTimes),
       delayedError: nextDelayed ? (await this.#readRecord(queue, nextDelayed)).error : null,
       delayedPriority: nextDelayed ? getPriority(nextDelayed) : null,
-      pause: paused
-        ? { leftMs: paused.ttlMs || null, resumeCommand: formatCommand("resume", queue) }
-        : null,
+      pause: paused ? { leftMs: paused.ttlMs || null } : null,
       limitWindows: gates!.entries.flatMap((entry) => parseCounter(queue, entry) ?? []),
       activeJobs: active!.count === 0 ? [] : await this.#activeJobs.list(queue.key),
-      activeCommand: formatCommand("jobs --state active --all", queue),
       deadLetters,
-      listCommand: formatCommand("dead", queue),
     };
   }
 
@@ -221,26 +216,27 @@ class JobScan {
   }
 
   async #readDeadLetter(queue: Found, position: string): Promise<DeadLetterView> {
+    const { attempts, error } = await this.#readRecord(queue, position);
+    const message = await this.#readMessage(queue, position);
     return {
-      id: escapeControls(getId(position)),
+      id: formatKey(Buffer.from(getId(position))),
       priority: getPriority(position),
       failedMs: getTime(position),
-      ...(await this.#readRecord(queue, position)),
-      message: await this.#readMessage(queue, position),
-      retryCommand: formatCommand("retry", queue, getId(position)),
+      attempts,
+      error,
+      message: message ? formatMessage(message) : null,
+      isTruncated:
+        !message || message.length > messageBytesShown || (error ?? "").length >= maxErrorLength,
     };
   }
 
   /** Messages have a limit of their own, so that large ones don't displace queues from the overview. */
-  async #readMessage(queue: Found, position: string): Promise<string | null> {
-    if (this.#messageBytesLeft <= 0) return null;
+  async #readMessage(queue: Found, position: string): Promise<Uint8Array | undefined> {
+    if (this.#messageBytesLeft <= 0) return undefined;
     const stored = await this.#readDetail({ key: join(queue.key, getKeys(position).message) });
     const value = stored.entries[0]?.value;
-    if (value === undefined) return null;
-    this.#messageBytesLeft -= value.length;
-    // Streaming omits a character that the limit has cut in two.
-    const start = new TextDecoder().decode(value.subarray(0, messageBytesShown), { stream: true });
-    return escapeControls(start) + (value.length > messageBytesShown ? "…" : "");
+    this.#messageBytesLeft -= value?.length ?? 0;
+    return value;
   }
 
   async #readSchedule(schedule: Found): Promise<ScheduleView> {
@@ -312,6 +308,12 @@ function matchKey(key: Uint8Array, pattern: RegExp): Found | undefined {
   };
 }
 
+function formatMessage(value: Uint8Array): string {
+  // Streaming omits a character that the limit has cut in two.
+  const start = new TextDecoder().decode(value.subarray(0, messageBytesShown), { stream: true });
+  return escapeControls(start) + (value.length > messageBytesShown ? "…" : "");
+}
+
 function sumCounts(results: readonly ReadResult[]): number {
   return results.reduce((sum, { count }) => sum + count, 0);
 }
@@ -336,28 +338,4 @@ function parseCounter(queue: Found, entry: KvEntry): LimitWindowView | undefined
   const isValid =
     windowMs > 0 && key === getCounterKey(windowMs) && Number.isSafeInteger(runs) && runs > 0;
   return isValid ? { windowMs, runs } : undefined;
-}
-
-/** Returns null if an operand can't be quoted. The command lacks `-f`, which depends on where it is run. */
-function formatCommand(
-  action: string,
-  { namespace, name }: Found,
-  ...ids: string[]
-): string | null {
-  const operands = [name.toString(), ...ids].map(quoteForAnyShell);
-  if (operands.includes(null)) return null;
-  // The command accepts a prefix without a separator only as bytes, which also need no quoting.
-  const prefix = namespace.toString();
-  const isText = plainWord.test(prefix) && /[./:-]$/.test(prefix);
-  const flag = prefix && `--namespace ${isText ? prefix : `hex:${namespace.toString("hex")}`} `;
-  return `npx mprpc-raft queue ${action} ${flag}${operands.join(" ")}`;
-}
-
-/**
- * The reader's shell is unknown, so this returns null for a character that any common shell may act on within single
- * quotes. No word may start with a dash: a job with the ID "--all" would select all jobs.
- */
-function quoteForAnyShell(text: string): string | null {
-  if (plainWord.test(text)) return text;
-  return /^[\p{L}\p{N} _./:@+=,#-]+$/u.test(text) && !/(^| )-/.test(text) ? `'${text}'` : null;
 }

@@ -152,18 +152,13 @@ export interface QueueView
   limitWindows: LimitWindowView[];
   /** The few that have run longest, in that order. They may be omitted to limit the load. */
   activeJobs: ActiveJobView[];
-  /** Lists all active jobs. */
-  activeCommand: string | null;
   /** The latest few, newest first. */
   deadLetters: DeadLetterView[];
-  /** Lists all dead letters. A command is null if one of its arguments has no quoting that is safe in every shell. */
-  listCommand: string | null;
 }
 
 export interface PauseView {
   /** Null if the pause lasts until the queue is resumed. */
   leftMs: number | null;
-  resumeCommand: string | null;
 }
 
 export interface LimitWindowView {
@@ -184,6 +179,7 @@ export interface ActiveJobView {
 }
 
 export interface DeadLetterView {
+  /** In the notation of `formatKey`. */
   id: string;
   priority: JobPriority;
   failedMs: number;
@@ -191,7 +187,8 @@ export interface DeadLetterView {
   error: string | null;
   /** The start of the message. Null if it is missing, or was omitted to limit the load. */
   message: string | null;
-  retryCommand: string | null;
+  /** True if the message or the error is incomplete. */
+  isTruncated: boolean;
 }
 
 export interface ScheduleView extends JobName {

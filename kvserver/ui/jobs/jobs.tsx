@@ -1,4 +1,5 @@
 import type { RenderableProps } from "preact";
+import { getQueueCommand } from "../../api/admin/queueCommand.js";
 import type {
   ActiveJobView,
   DeadLetterView,
@@ -132,13 +133,13 @@ function Pause({ queue }: { readonly queue: QueueView }) {
         </>
       )}
       . To resume it:
-      <QueueCommand text={pause.resumeCommand} queue={queue} action="resume" operands="QUEUE" />
+      <Command {...getQueueCommand("resume", queue)} />
     </p>
   );
 }
 
 function ActiveJobs({ queue, nowMs }: { readonly queue: QueueView; readonly nowMs: number }) {
-  const { activeJobs, active, activeCommand } = queue;
+  const { activeJobs, active } = queue;
   return (
     <Card title={`Active jobs of ${getTitle(queue)}`} note="longest running first">
       {activeJobs.length > 0 && (
@@ -150,12 +151,7 @@ function ActiveJobs({ queue, nowMs }: { readonly queue: QueueView; readonly nowM
       {active > activeJobs.length && (
         <p class="quiet">
           Showing {activeJobs.length} of {count(active)}. To list all:
-          <QueueCommand
-            text={activeCommand}
-            queue={queue}
-            action="jobs --state active --all"
-            operands="QUEUE"
-          />
+          <Command {...getQueueCommand("jobs", queue, { flags: ["--state", "active", "--all"] })} />
         </p>
       )}
     </Card>
@@ -207,7 +203,7 @@ function formatNextRun(leftMs: number) {
 }
 
 function DeadLetters({ queue, nowMs }: { readonly queue: QueueView; readonly nowMs: number }) {
-  const { deadLetters, dead, listCommand } = queue;
+  const { deadLetters, dead } = queue;
   const render = ({
     id,
     priority,
@@ -215,7 +211,7 @@ function DeadLetters({ queue, nowMs }: { readonly queue: QueueView; readonly now
     attempts,
     error,
     message,
-    retryCommand,
+    isTruncated,
   }: DeadLetterView) => (
     <Failure
       key={id}
@@ -224,13 +220,16 @@ function DeadLetters({ queue, nowMs }: { readonly queue: QueueView; readonly now
       error={error ?? "(corrupt record)"}
       message={message}
     >
-      It failed <Time atMs={failedMs}>{span(nowMs - failedMs)} ago</Time>, in attempt{" "}
-      {count(attempts)}. To retry it:
-      <QueueCommand text={retryCommand} queue={queue} action="retry" operands="QUEUE ID" />
-      {/\\[xu]/.test(id) && (
-        <small class="line">
-          If the ID has control characters, quote it as $'…' in bash or zsh.
-        </small>
+      <p class="quiet">
+        It failed <Time atMs={failedMs}>{span(nowMs - failedMs)} ago</Time>, in attempt{" "}
+        {count(attempts)}. To retry it:
+        <Command {...getQueueCommand("retry", queue, { id })} />
+      </p>
+      {isTruncated && (
+        <p class="quiet">
+          To print its whole message and error:
+          <Command {...getQueueCommand("show", queue, { id })} />
+        </p>
       )}
     </Failure>
   );
@@ -240,30 +239,10 @@ function DeadLetters({ queue, nowMs }: { readonly queue: QueueView; readonly now
       {dead > deadLetters.length && (
         <p class="quiet">
           Showing {deadLetters.length} of {count(dead)}. To list all:
-          <QueueCommand text={listCommand} queue={queue} action="dead" operands="QUEUE" />
+          <Command {...getQueueCommand("dead", queue)} />
         </p>
       )}
     </Card>
-  );
-}
-
-interface QueueCommandProps {
-  /** Null if the node could not quote the operands. */
-  readonly text: string | null;
-  readonly queue: JobName;
-  readonly action: string;
-  /** The placeholders to show in that case. */
-  readonly operands: string;
-}
-
-function QueueCommand({ text, queue, action, operands }: QueueCommandProps) {
-  if (text !== null) return <Command text={text} />;
-  const flag = queue.namespace === "" ? "" : "--namespace PREFIX ";
-  return (
-    <Command
-      text={`npx mprpc-raft queue ${action} ${flag}-- ${operands}`}
-      fillIn={`${flag && "PREFIX, "}${operands.replace(" ", " and ")}`}
-    />
   );
 }
 
@@ -278,16 +257,22 @@ interface FailureProps {
 /** Shows the first line of an error, and expands to its stack. */
 function Failure({ title, priority, error, message, children }: RenderableProps<FailureProps>) {
   return (
-    <details>
+    <details onToggle={revealCommand}>
       <summary>
         <span class="failed">{title}</span>
         <PriorityBadge priority={priority} />: <span class="trouble">{error.split("\n", 1)}</span>
         {message && <code class="message">{message}</code>}
       </summary>
+      {children}
       <div class="value">
         <pre tabIndex={0}>{error}</pre>
       </div>
-      <p class="quiet">{children}</p>
     </details>
   );
+}
+
+/** An entry near the bottom of the window, or with a long message, expands beyond it. */
+function revealCommand({ currentTarget }: Event): void {
+  const details = currentTarget as HTMLDetailsElement;
+  if (details.open) details.querySelector(".copyable")?.scrollIntoView({ block: "nearest" });
 }

@@ -40,7 +40,7 @@ export function KeyDetails({ keyBase64, backLink }: KeyDetailsProps) {
             for the URL of a request. Read its value with this command.
           </p>
           <p>
-            <Command text="npx mprpc-raft kv get -- KEY" fillIn="KEY" />
+            <Command words={["kv", "get"]} flags={["--"]} operands={["KEY"]} />
           </p>
         </>
       ) : (

@@ -62,7 +62,7 @@ function TooLong() {
         prefix, or list the keys with this command.
       </p>
       <p>
-        <Command text="npx mprpc-raft kv list -- PREFIX" fillIn="PREFIX" />
+        <Command words={["kv", "list"]} flags={["--"]} operands={["PREFIX"]} />
       </p>
     </>
   );

@@ -252,11 +252,9 @@ describe.skipIf(chromiumPath === null)("the admin UI in an incident", () => {
     expect(x + width).toBeLessThan(320);
     await letters[2]!.locator("summary").click();
     await expectToFit(page);
-    const commands = await Promise.all(letters.map((it) => it.locator(".command").textContent()));
-    expect(await letters[3]!.textContent()).toContain("$'…'");
-    for (const command of commands.slice(0, 3))
-      expect(await paste(command!.replace("QUEUE ID", `mail "--it's"`))).toBe("retried: 1\n");
-    const escaped = commands[3]!.replace("QUEUE ID", () => "mail $'a\\x09z'");
-    expect(await paste(escaped, "/bin/bash")).toBe("retried: 1\n");
+    for (const letter of letters) {
+      const command = await letter.locator(".command").first().textContent();
+      expect(await paste(command!)).toBe("retried: 1\n");
+    }
   });
 });

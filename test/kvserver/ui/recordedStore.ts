@@ -96,7 +96,6 @@ export function keyView(parameters: URLSearchParams): KeyView | null {
 
 export function jobs(nowMs: number): JobOverview {
   const counts = { waiting: 200, delayed: 3, active: 0, dead: 1, workers: 0 };
-  const retryCommand = "npx mprpc-raft queue retry mail 17";
   const deadLetters = [
     {
       id: "17",
@@ -105,20 +104,18 @@ export function jobs(nowMs: number): JobOverview {
       attempts: 5,
       error: script,
       message: script,
-      retryCommand,
+      isTruncated: false,
     },
   ];
   const queue = {
     namespace: "",
     name: "mail",
     oldestDueMs: nowMs - 600_000,
-    listCommand: null,
     delayedError: null,
     delayedPriority: null,
     pause: null,
     limitWindows: [],
     activeJobs: [],
-    activeCommand: null,
   };
   const queues = [{ ...queue, ...counts, deadLetters }];
   return { nowMs, queues, schedules: [], showsAll: true, isTruncated: false };

@@ -13,8 +13,10 @@ import {
 } from "../../../../clerk/recipes/queue/keys.js";
 import { command as doctor } from "../../../../cli/doctor.js";
 import { command as queueCommand } from "../../../../cli/queue.js";
+import { getQueueCommand } from "../../../../kvserver/api/admin/queueCommand.js";
 import type { JobOverview } from "../../../../kvserver/api/admin/storeApiTypes.js";
 import { MiB } from "../../../../lib/bytes.js";
+import { formatCliCommand } from "../../../../lib/shellCommand.js";
 import { AccessMethods } from "../../../../proto/index.js";
 import { getAdminLink, toAuthorization } from "../../../support/adminLink.js";
 import { bytes } from "../../../support/bytes.js";
@@ -142,7 +144,7 @@ test("lists the active jobs that have run longest, with their process", async ()
   const activeJobs = order.slice(0, 5).map((priority, at) => ({ id: `${at}`, priority, ...run }));
   const { queues } = await read();
   expect(queues).toMatchObject([{ active: 7, activeJobs }]);
-  const pasted = queues[0]!.activeCommand!.split(" ").slice(3);
+  const pasted = ["jobs", "--state", "active", "--all", queues[0]!.name];
   const out = await outputOf(runInTerminal(queueCommand, pasted, { env }));
   expect(out.match(/\b(high|low)\b/g)).toHaveLength(7);
 });
@@ -234,33 +236,25 @@ test("finds the queues of every namespace, and does not mistake locks for them",
   expect(rest).toMatchObject({ schedules: [], showsAll: true, isTruncated: false });
 });
 
-test("the retry command is shown only if it is safe in every shell", async () => {
+test("the retry command selects exactly its job", async () => {
   const { clerk, read, env } = await start();
-  for (const text of ["--all", "it's", "’;calc;’", "$(echo x)", "a -f", "%PATH%", "~"])
+  const texts = ["plain", "--all", "it's", "’;calc;’", "$(echo x)", "a -f", "%PATH%", "~", "a\n"];
+  for (const text of texts)
     for (const [prefix, name, id] of [
       ["", text, "1"],
-      ["", "q", text],
+      [text, "q", text],
+      [`${text}/`, text, text],
     ] as const) {
-      const queue = await addDeadLetter(clerk.namespace(Buffer.from(prefix)), name, id);
-      expect((await read()).queues).toMatchObject([{ deadLetters: [{ retryCommand: null }] }]);
-      await queue.discard(id);
+      await addDeadLetter(clerk.namespace(Buffer.from(prefix)), name, id);
+      const queue = (await read()).queues.find(({ dead }) => dead > 0)!;
+      const command = getQueueCommand("retry", queue, { id: queue.deadLetters[0]!.id });
+      const script = `npx() { printf '%s\\n' "$@"; }; ${formatCliCommand(command)}`;
+      const args = execFileSync("sh", ["-c", script]).toString().split("\n").slice(2, -1);
+      expect(await outputOf(runInTerminal(queueCommand, args, { env }))).toBe("retried: 1\n");
     }
-  for (const [prefix, text] of [
-    ["plain", "plain"],
-    ["a-1.b:c", "a-1.b:c"],
-    ["app/", "eve@example.com"],
-    ["$(echo x)/", "é #1, b"],
-    ["--all", "a b"],
-  ] as const) {
-    await addDeadLetter(clerk.namespace(Buffer.from(prefix)), text, text);
-    const { retryCommand } = (await read()).queues.flatMap((it) => it.deadLetters)[0]!;
-    const script = `npx() { printf '%s\\n' "$@"; }; ${retryCommand}`;
-    const args = execFileSync("sh", ["-c", script]).toString().split("\n").slice(2, -1);
-    expect(await outputOf(runInTerminal(queueCommand, args, { env }))).toBe("retried: 1\n");
-  }
   await addDeadLetter(clerk, "mail", "a\nb", "\x1b[2J");
   expect((await read()).queues.flatMap((it) => it.deadLetters)).toMatchObject([
-    { id: "a\\x0ab", retryCommand: null, error: expect.stringContaining("\\x1b[2J") },
+    { id: "a\\x0ab", error: expect.stringContaining("\\x1b[2J") },
   ]);
 });
 
@@ -475,7 +469,7 @@ test.skipIf(chromiumPath === null)(
     const letters = page.getByRole("region", { name: "Dead letters" });
     await letters.locator("summary").click();
     expect(await letters.locator("pre").innerText()).toContain(`TypeError: ${html}\n    at `);
-    expect(await letters.locator(".command").innerText()).toMatch(/ -- QUEUE ID$/);
+    expect(await letters.locator(".command").innerText()).toContain(` '${html}' '${html}'`);
     expect(await page.locator("img").count()).toBe(0);
     expect(await page.evaluate("document.documentElement.scrollWidth")).toBe(viewport.width);
     expect(warnings).toEqual([]);
