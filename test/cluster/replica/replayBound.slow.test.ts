@@ -1,4 +1,4 @@
-/** Tests the promise of decision 004: a restart replays about as much as it loads, whenever the node is killed. */
+/** Tests that a restart replays about as much as it loads, whenever the node is killed. */
 
 import { setImmediate } from "node:timers/promises";
 import { expect, onTestFinished, test } from "vitest";
