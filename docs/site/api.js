@@ -2,7 +2,14 @@
 
 import * as fs from "node:fs";
 import path from "node:path";
-import { Application, Comment, Converter, ReflectionKind } from "typedoc";
+import {
+  Application,
+  Comment,
+  Converter,
+  makeRecursiveVisitor,
+  ReflectionKind,
+  ReflectionType,
+} from "typedoc";
 import { clerkDefaults } from "../../dist/clerk/options.js";
 import { nodeTables } from "../../dist/cluster/settings.js";
 import { embeddedDefaults } from "../../dist/embed/options.js";
@@ -92,12 +99,30 @@ export async function writeReference(directory) {
   app.validate(project);
   if (app.logger.hasErrors() || app.logger.hasWarnings()) return null;
   await app.generateOutputs(project);
-  return app.logger.hasErrors() || app.logger.hasWarnings() ? null : project;
+  if (app.logger.hasErrors() || app.logger.hasWarnings()) return null;
+  typeInlineMethods(project);
+  return project;
 }
+
+/** As text, TypeDoc gives a method of an inline object type the type `any`. Its Markdown plugin needs no such help. */
+function typeInlineMethods(project) {
+  for (const method of project.getReflectionsByKind(ReflectionKind.Method))
+    if (method.parent.kindOf(ReflectionKind.TypeLiteral))
+      method.type = new ReflectionType({ getNonIndexSignatures: () => method.signatures });
+}
+
+/** TypeDoc reads the tuple `[...Reads, Entry]` as `[...Reads[], Entry]`. */
+const restRepair = makeRecursiveVisitor({
+  rest(type) {
+    const inner = type.elementType.elementType;
+    const constraint = inner?.refersToTypeParameter ? inner.reflection?.type : undefined;
+    if ((constraint?.target ?? constraint)?.type === "array") type.elementType = inner;
+  },
+});
 
 const isPublic = (type) => type.reflection !== undefined || type.package !== manifest.name;
 
-/** Omits internal base classes and the origin of inherited members, and names destructured parameters. */
+/** Omits internal base classes and the origin of inherited members, repairs tuples, and names destructured parameters. */
 function simplify(project) {
   for (const reflection of Object.values(project.reflections)) {
     reflection.inheritedFrom = reflection.overwrites = reflection.implementationOf = undefined;
@@ -106,6 +131,7 @@ function simplify(project) {
     if (reflection.extendedTypes) reflection.typeHierarchy.types = reflection.extendedTypes;
     if (reflection.extendedTypes?.length === 0)
       reflection.extendedTypes = reflection.typeHierarchy = undefined;
+    reflection.type?.visit(restRepair);
     if (reflection.name === "__namedParameters")
       reflection.name = (reflection.type.name ?? "options").replace(/^./, (c) => c.toLowerCase());
   }
@@ -120,9 +146,13 @@ function describeOption(reflection, option) {
   }
   // Validation reports an option that has neither a docstring nor a help text.
   if (reflection.comment === undefined) return;
-  reflection.defaultValue = option.defaultText ?? JSON.stringify(initial);
-  const range = expected === undefined ? "" : `Must be ${expected}. `;
-  const text = `\n\n${range}Default: ${reflection.defaultValue}.`;
+  // An empty string stands for an option that is not set, and is not a valid value.
+  if (initial !== "") reflection.defaultValue = option.defaultText ?? JSON.stringify(initial);
+  const sentences = [
+    expected !== undefined && `Must be ${expected}.`,
+    initial !== "" && `Default: ${reflection.defaultValue}.`,
+  ];
+  const text = `\n\n${sentences.filter(Boolean).join(" ")}`;
   reflection.comment.summary.push({ kind: "text", text });
 }
 
