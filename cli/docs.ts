@@ -3,14 +3,20 @@
 import { readdirSync, readFileSync } from "node:fs";
 import path from "node:path";
 import { exitCodes, UsageError, type Command } from "./commandLine.js";
+import { listApiEntries, listSections, toAnchor, type Section } from "./docs/sections.js";
+import { findSimilarNames } from "./docs/similarNames.js";
 import { resolvePackageFile } from "./packageFile.js";
 
 const description = `Prints a page of the documentation as Markdown, or one of its sections. Without
 PAGE, lists the pages and shows where they are installed. SECTION is a heading,
 as in "npx mprpc-raft docs cluster exit-codes". PAGE may also be a link from a
-guide, such as cluster.md#exit-codes, or a name from the API, such as startNode.`;
+guide, such as cluster.md#exit-codes, or a name from the API, such as startNode,
+Job.commit or enqueue.`;
 
 const notes = `Exit codes: 0 success; 2 usage error.`;
+
+/** If more entries of the API share a name, such as `timeoutMs`, they are only listed. */
+const maxPrintedEntries = 6;
 
 export const command: Command = {
   name: "npx mprpc-raft docs",
@@ -37,12 +43,50 @@ export const command: Command = {
 };
 
 function findText(pages: ReadonlyMap<string, string>, name: string, section?: string): string {
+  const api = pages.get("reference/api")!;
   const page =
     pages.get(name === "CHANGELOG" ? "changelog" : name) ?? pages.get(`reference/${name}`);
-  if (page !== undefined) return section === undefined ? page : findSection(page, section);
-  const api = pages.get("reference/api")!;
-  if (api.includes(`### ${name}\n`)) return findSection(api, name);
-  throw new UsageError(`unknown page "${name}": "npx mprpc-raft docs" lists them`);
+  if (page === undefined) {
+    const entries = listApiEntries(api);
+    const wanted = section === undefined ? name : `${name}.${section}`;
+    const text = findApiText(entries, wanted);
+    if (text !== undefined) return text;
+    const names = [...pages.keys(), ...entries.map((entry) => entry.name)];
+    const advice = suggest(wanted, names) ?? '"npx mprpc-raft docs" lists the pages';
+    throw new UsageError(`unknown page or API name "${wanted}": ${advice}`);
+  }
+  if (section === undefined) return page;
+
+  const isApi = page === api;
+  const sections = isApi ? listApiEntries(page) : listSections(page);
+  const text =
+    (isApi ? findApiText(sections, section) : undefined) ??
+    sections.find((each) => each.name === section)?.text ??
+    sections.find((each) => toAnchor(each.name) === toAnchor(section))?.text;
+  if (text !== undefined) return text;
+  const names = sections.map((each) => (isApi ? each.name : toAnchor(each.name)));
+  const advice = suggest(section, names) ?? `"npx mprpc-raft docs ${name}" prints the whole page`;
+  throw new UsageError(`unknown section "${section}": ${advice}`);
+}
+
+/** Returns the entries that have this name, or else those that have it in another case or as a member's name. */
+function findApiText(entries: readonly Section[], wanted: string): string | undefined {
+  const isWanted = (name: string): boolean => name.toLowerCase() === wanted.toLowerCase();
+  const exact = entries.filter(({ name }) => name === wanted);
+  const found =
+    exact.length > 0
+      ? exact
+      : entries.filter(({ name }) => isWanted(name) || isWanted(name.replace(/^\w+\./, "")));
+  if (found.length === 0) return undefined;
+  if (found.length <= maxPrintedEntries) return found.map(({ text }) => text).join("");
+  const names = [...new Set(found.map(({ name }) => name))];
+  const list = names.map((name) => `  ${name}\n`).join("");
+  return `Several entries have this name:\n\n${list}\nTo print one, run "npx mprpc-raft docs ${names[0]}".\n`;
+}
+
+function suggest(wanted: string, names: readonly string[]): string | undefined {
+  const similar = findSimilarNames(wanted, names);
+  return similar.length === 0 ? undefined : `did you mean ${similar.join(", ")}?`;
 }
 
 /** Returns the pages by name, with the guides first. A guide's name omits its directory. */
@@ -58,32 +102,4 @@ function readPages(directory: string): Map<string, string> {
     ]),
   );
   return pages.set("changelog", readFileSync(resolvePackageFile("CHANGELOG.md"), "utf8"));
-}
-
-/** Returns a section with its subsections. */
-function findSection(page: string, name: string): string {
-  const headings = [...page.matchAll(/^(##+) (.*)$/gm)].map(({ 1: marks, 2: title, index }) => ({
-    level: marks!.length,
-    title: title!,
-    index,
-  }));
-  const wanted = toAnchor(name);
-  const start =
-    headings.find(({ title }) => title === name) ??
-    headings.find(({ title }) => toAnchor(title) === wanted);
-  if (start === undefined) {
-    // The API reference has hundreds of sections, so prefer the similar ones.
-    const similar = headings.filter(({ title }) => toAnchor(title).includes(wanted));
-    const names = (similar.length > 0 ? similar : headings).map(({ title }) => toAnchor(title));
-    throw new UsageError(`unknown section "${name}": the page has ${names.join(", ")}`);
-  }
-  const end = headings.find(({ level, index }) => index > start.index && level <= start.level);
-  return page.slice(start.index, end?.index);
-}
-
-function toAnchor(title: string): string {
-  return title
-    .toLowerCase()
-    .replaceAll(/[^\w -]/g, "")
-    .replaceAll(" ", "-");
 }

@@ -21,10 +21,54 @@ test("prints an entry of the API reference by its name", async () => {
   expect(await docs("api", "ClerkSettings")).toContain("`timeoutMs?: number = 30000`");
 });
 
-test("suggests similar sections for an unknown one", async () => {
-  const { code, err } = await runInTerminal(command, ["api", "putIfAbsent"]);
+test("finds a method or an option by its own name", async () => {
+  expect(await docs("enqueue")).toMatch(/^#### Queue\.enqueue\n/);
+  expect(await docs("api", "putIfAbsent")).toBe(await docs("Namespace.putIfAbsent"));
+  expect(await docs("api.md#namespaceputifabsent")).toBe(await docs("Namespace.putIfAbsent"));
+  expect(await docs("Queue", "enqueue")).toBe(await docs("Queue.enqueue"));
+  expect(await docs("fromRevision")).toContain("#### WatchOptions.fromRevision\n");
+});
+
+test("prints all of an interface's method, and nothing of the next", async () => {
+  const text = await docs("Transaction.compare");
+  expect(text).toContain("Throws ClerkError INVALID_ARGUMENT");
+  expect(text).not.toContain("compareRange<");
+});
+
+test("prints each entry of a shared name, or lists them if there are many", async () => {
+  expect((await docs("commit")).match(/^#### .*/gm)).toEqual(
+    expect.arrayContaining(["#### Transaction.commit", "#### Job.commit"]),
+  );
+  const list = await docs("timeoutMs");
+  expect(list).toContain("\n  WatchOptions.timeoutMs\n");
+  expect(await docs(/"npx mprpc-raft docs (.*)"/.exec(list)![1]!)).toMatch(/^#### \w+\.timeoutMs/);
+});
+
+test.each([
+  [["enqeue"], "did you mean Queue.enqueue"],
+  [["api", "enqeue"], "did you mean Queue.enqueue"],
+  [["Clerk.putIfAbsent"], "did you mean Namespace.putIfAbsent"],
+  [["tutoral"], "did you mean tutorial"],
+  [["cluster", "exit"], "did you mean exit-codes"],
+  [["zzz"], '"npx mprpc-raft docs" lists the pages'],
+  [["api", "zzz"], '"npx mprpc-raft docs api" prints the whole page'],
+  [["api", "e"], "unknown section"],
+  [["troubleshooting", "zzz"], "prints the whole page"],
+])("rejects %j with a short suggestion", async (args, advice) => {
+  const { code, err } = await runInTerminal(command, args);
   expect(code).toBe(2);
-  expect(err).toContain("the page has namespaceputifabsent, putifabsentoptions (");
+  expect(err).toContain(advice);
+  expect(err.length).toBeLessThan(400);
+});
+
+test("the API reference has examples, complete types and one default for an option", async () => {
+  expect(await docs("Namespace.withLock")).toContain("```ts\n");
+  expect(await docs("Transaction.in")).toContain("() => Transaction<OtherIn, OtherOut>");
+  expect(await docs("Transaction.read")).toContain("[...Reads, ");
+  expect((await docs("WatchOptions.timeoutMs")).match(/Default: .*/g)).toEqual([
+    "Default: no timeout.",
+  ]);
+  expect((await docs("etcdCertFile")).match(/Default: /g)).toHaveLength(1);
 });
 
 test("prints the changelog, and an entry of the API reference without its page", async () => {
