@@ -6,8 +6,7 @@ import {
   setInterval,
   setTimeout,
 } from "../../lib/timers.js";
-import type { GrpcServer, HttpPage } from "../../rpc/grpc/index.js";
-import { HttpError } from "../../rpc/http/httpError.js";
+import type { GrpcServer } from "../../rpc/grpc/index.js";
 import type { PageAddress } from "../admin/http/adminServer.js";
 import { progressIntervalMs } from "../replica/appliedState.js";
 
@@ -49,12 +48,9 @@ async function listen(
   resolve: () => Promise<PageAddress | null>,
   text: string,
 ): Promise<GrpcServer | null> {
-  const page: HttpPage = (_query, _controller, headers) => {
-    if (/^\/+livez\b/.test(headers[":path"]!)) return "ok\n";
-    throw new HttpError(503, text);
-  };
   const address = await resolve();
   if (address === null) return null;
   const { servePages } = await import("../admin/http/adminServer.js");
-  return servePages({ "*": page }, address, { maxConnections, onError() {} });
+  const { createStartingPage } = await import("./startingPage.js");
+  return servePages({ "*": createStartingPage(text) }, address, { maxConnections, onError() {} });
 }
