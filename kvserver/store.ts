@@ -36,6 +36,8 @@ export interface ResultOptions extends RequestOptions {
   readonly maxPageBytes?: number;
   /** `readLeases`, and a `txn` that cannot write: serve the request from this node's state, however old. */
   readonly stale?: boolean;
+  /** `range` only: leave the request out of the node's read rate, because the admin UI that shows the rate has sent it. */
+  readonly isUncounted?: boolean;
 }
 
 export interface StoreReply {
@@ -202,7 +204,10 @@ export interface Store {
     done: RequestCallback<LeaseReply>,
   ): void;
 
-  /** Describes the caller's oldest leases in one short step, for polling. An administrator gets those of all users. */
+  /**
+   * Describes the caller's oldest leases in one short step, for polling. An administrator gets those of all users.
+   * The admin UI calls this, so it is left out of the node's read rate.
+   */
   describeLeases(
     query: LeaseListingRequest,
     controller: MprpcController,

@@ -223,7 +223,7 @@ export async function readRanges(
   format: EntryFormat = writeResultEntry,
 ): Promise<readonly EncodedResult[]> {
   const request = { reads, revision: 0, stale: true, anyNode: true, maxAgeMs: 0 };
-  const options = { format, maxPageBytes: maxReadBytes };
+  const options = { format, maxPageBytes: maxReadBytes, isUncounted: true };
   const { outcome, results } = await toPromise<StoreReply>((done) =>
     store.range(request, controller, options, done),
   );
