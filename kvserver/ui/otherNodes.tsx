@@ -1,19 +1,34 @@
 /** The way to the current view on the other nodes. No link has a token: each node has its own login. */
 
+import { useContext } from "preact/hooks";
 import type { NodeView, Overview } from "../../cluster/admin/apiTypes.js";
+import { LiveContext } from "./live.js";
 
 const wildcards = ["0.0.0.0", "[::]"];
 
 export function OtherNodes({ overview: { nodes } }: { readonly overview: Overview }) {
+  const { isLive } = useContext(LiveContext);
   const self = nodes.find(({ isSelf }) => isSelf);
-  const others = nodes.filter(({ isSelf }) => !isSelf);
+  const others = nodes
+    .filter(({ isSelf }) => !isSelf)
+    .sort((a, b) => Number(b.reachable) - Number(a.reachable));
   if (others.length === 0) return <p>The cluster has no other node.</p>;
   return (
     <div>
-      Open this view on another node:
+      {others.some(({ reachable }) => reachable)
+        ? "Open this view on another node:"
+        : "If one of the other nodes is running, open this view there:"}
       <ul>
         {others.map((node) => (
           <li key={node.id}>
+            {/* The link stays, because the browser may reach a node that its peers can't. */}
+            {!node.reachable && (
+              <>
+                <span class="badge critical">
+                  {isLive ? "unreachable" : "was unreachable"}
+                </span>{" "}
+              </>
+            )}
             <OtherNode node={node} self={self} />
           </li>
         ))}

@@ -33,6 +33,9 @@ export function Health({ live, overview }: { readonly live: Live; readonly overv
       {live.isLive && overview.staleCause && (
         <div class="row">
           <Card title={describeStaleCause(overview)}>
+            {overview.staleCause === "noLeader" && (
+              <p>Reads and writes that are sent to this node fail until it has a leader.</p>
+            )}
             <OtherNodes overview={overview} />
           </Card>
         </div>
@@ -53,16 +56,16 @@ function Details({ overview }: { readonly overview: Overview }) {
       <Load overview={overview} events={timeline.value?.events ?? []} />
       <div class="row">
         <div class="stack">
-          <ForecastList nowMs={overview.nowMs} />
+          <ForecastList overview={overview} />
           <RecentEvents timeline={timeline} />
         </div>
-        <Usage figures={overview.usage} />
+        <Usage overview={overview} />
       </div>
     </>
   );
 }
 
-function ForecastList({ nowMs }: { readonly nowMs: number }) {
+function ForecastList({ overview: { nowMs, nodes, leader } }: { readonly overview: Overview }) {
   const result = usePolled<Forecasts>("api/forecast", slowPollMs);
   const ahead = result.value?.forecasts.flatMap(({ atMs, ...rest }) =>
     atMs === null ? [] : [{ ...rest, atMs, leftMs: atMs - nowMs }],
@@ -72,6 +75,12 @@ function ForecastList({ nowMs }: { readonly nowMs: number }) {
   return (
     <Card title="Expiry and capacity forecast">
       <RequestFailure {...result} />
+      {nodes.some(({ reachable }) => !reachable) && (
+        <p class="quiet">
+          Only the nodes that respond are covered.{" "}
+          {leader === null && "A storage quota is not covered without a leader."}
+        </p>
+      )}
       {soon?.length === 0 && (
         <p class="quiet">
           Nothing is expected within {soonDays} days.{" "}

@@ -8,11 +8,12 @@ import { Time } from "../time.js";
 export function Nodes({ overview }: { readonly overview: Overview }) {
   const { nodes, nowMs, findings, term, clusterId } = overview;
   const isCustom = overview.stateMachine !== null;
+  const termName = overview.staleCause === "noLeader" ? "last known term" : "term";
   return (
     <Card
       title="Nodes"
       class="nodes"
-      note={`term ${count(term)}${clusterId && ` · cluster ID ${clusterId}`}`}
+      note={`${termName} ${count(term)}${clusterId && ` · cluster ID ${clusterId}`}`}
     >
       <Table
         columns={[

@@ -194,15 +194,20 @@ const incidents: Readonly<Record<string, (nowMs: number) => Incident>> = {
     overview: {
       staleCause: "noLeader",
       leader: null,
-      ...trouble("critical", "The cluster has no leader and is unavailable.", 0, [
-        {
-          id: "no-leader",
-          severity: "critical",
-          what: "The cluster has no leader and is unavailable",
-          why: "only 2 of 5 voters can be reached, and a quorum is 3",
-          remedy: "Start the nodes that are down",
-        },
-      ]),
+      ...trouble(
+        "critical",
+        "The cluster has no leader and is unavailable: reads and writes fail.",
+        0,
+        [
+          {
+            id: "no-leader",
+            severity: "critical",
+            what: "The cluster has no leader and is unavailable: reads and writes fail",
+            why: "only 2 of 5 voters can be reached, and a quorum is 3",
+            remedy: "Start the nodes that are down",
+          },
+        ],
+      ),
     },
     nodes: { 0: { role: "follower" }, 2: gone, 3: gone, 4: gone },
   }),
