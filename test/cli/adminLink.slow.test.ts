@@ -1,8 +1,10 @@
-/** The admin port of a node with neither a secret nor certificates. */
+/** `admin link`, and the admin port of a node with neither a secret nor certificates. */
 
 import { randomBytes } from "node:crypto";
+import { Readable } from "node:stream";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { command as admin } from "../../cli/admin.js";
+import { command as user } from "../../cli/user.js";
 import { formatAddress } from "../../lib/address.js";
 import * as timers from "../../lib/timers.js";
 import { AccessMethods } from "../../proto/index.js";
@@ -107,6 +109,47 @@ test("a node with a secret gives no link, and the command asks for the secret", 
   const cluster = await startNodes(1, { adminPort: -1 }, { secret });
   const result = await runInTerminal(admin, ["link", "-f", cluster.nodesFile]);
   expect(result).toMatchObject({ code: 1, out: "", err: expect.stringContaining("KV_SECRET") });
+});
+
+test.each(["127.0.0.1", "0.0.0.0"])(
+  "with a secret, the links have each node's admin port on %s",
+  async (adminHost) => {
+    const secret = randomBytes(32).toString("hex");
+    const cluster = await startNodes(3, { adminPort: -1, adminHost }, { secret });
+    const env = { KV_SECRET: secret, KV_NODES: cluster.nodesFile };
+    const stdin = Readable.from([Buffer.from("root's password\n")]);
+    await outputOf(runInTerminal(user, ["set", "root", "--admin", "--password"], { env, stdin }));
+    const urls = [0, 1].map((id) => `http://127.0.0.1:${cluster.node(id).adminPort}/`);
+    await cluster.node(2).stop();
+    const { code, out, err } = await runInTerminal(admin, ["link"], { env });
+    const links = out.trim().split("\n");
+    expect([code, ...links.map((it) => it.split("#")[0])]).toEqual([0, ...urls]);
+    expect(err).toMatch(/^mprpc-raft: no link for node 2: .*\n$/);
+    for (const link of links)
+      expect(await getStatus(new URL("api/keys", link).href, link)).toBe(200);
+
+    const wrong = { ...env, KV_SECRET: randomBytes(32).toString("hex") };
+    expect(await runInTerminal(admin, ["link"], { env: wrong })).toMatchObject({
+      code: 1,
+      out: "",
+      err: expect.stringContaining("pass its URL"),
+    });
+  },
+);
+
+test("the dataDir of a node with a secret gives a link with its admin port", async () => {
+  const [port = 0, adminPort = 0] = await freePorts(2);
+  const [dataDir, secret] = [tempDir(), randomBytes(32).toString("hex")];
+  const node = await start({
+    dataDir,
+    address: `127.0.0.1:${port}`,
+    secret,
+    settings: { adminPort },
+  });
+  await node.clerk.put("k", "v");
+  const link = await outputOf(runInTerminal(admin, ["link", "-f", dataDir]));
+  expect(link).toContain(`http://127.0.0.1:${adminPort}/#token=`);
+  expect(await getStatus(new URL("api/keys", link).href, link)).toBe(200);
 });
 
 test("an embedded node needs a link, whatever secret the environment has", async () => {
