@@ -89,9 +89,9 @@ export interface Overview {
   /** The name of the custom state machine, or null for the key-value store. */
   stateMachine: string | null;
   isEmbedded: boolean;
-  /** True if the data needs a login link, and the request had no valid token. Only the event stream sets it. */
+  /** True if the data needs a login link, and the request had no valid token. */
   needsLink?: boolean;
-  /** True if the node accepts the request's login, or needs none. False while it loads its users. Only the event stream sets it. */
+  /** True if the node accepts the request's login, or needs none. False while it loads its users. */
   isAdmitted?: boolean;
   /** Why the serving node's copy of the data may be out of date, if it may. */
   staleCause: "noLeader" | "loading" | "behind" | null;

@@ -29,6 +29,8 @@ export interface ClusterViewConfig {
 const periodMs = 5_000;
 /** Polling interval while the admin UI is open or a finding is critical. */
 const livePeriodMs = 1_000;
+/** How long the admin UI counts as open after its last request. */
+const keepLiveMs = 3_000;
 /** How often an open admin UI learns of a new leader while a poll waits for a silent node. */
 const leaderCheckMs = 250;
 /** Polling interval without an admin port. */
@@ -53,6 +55,7 @@ export class ClusterView {
   #timer: NodeJS.Timeout | undefined;
   #polling: Promise<Verdict | undefined> | undefined;
   #polledMs = -Infinity;
+  #liveUntilMs = -Infinity;
   #idleTicks = 0;
   #isStopped = false;
 
@@ -78,9 +81,15 @@ export class ClusterView {
 
   /** Calls `listener` after each poll. Returns a function that unsubscribes. */
   subscribe(listener: () => void): () => void {
+    if (!this.#isWatched && !this.#polling) this.#scheduleTick(0);
     this.#listeners.add(listener);
-    if (this.#listeners.size === 1 && !this.#polling) this.#scheduleTick(0);
     return () => void this.#listeners.delete(listener);
+  }
+
+  /** Polls as often as for a subscriber during the next few seconds. */
+  keepLive(): void {
+    if (!this.#isWatched && !this.#polling) this.#scheduleTick(0);
+    this.#liveUntilMs = performance.now() + keepLiveMs;
   }
 
   stop(): void {
@@ -93,6 +102,11 @@ export class ClusterView {
   async refresh(): Promise<void> {
     const maxAgeMs = this.config.isServed ? idlePeriodMs : livePeriodMs;
     if (performance.now() - this.#polledMs > maxAgeMs) await this.#poll();
+  }
+
+  get #isWatched(): boolean {
+    if (this.#isStopped) return false;
+    return this.#listeners.size > 0 || performance.now() < this.#liveUntilMs;
   }
 
   #scheduleTick(ms: number): void {
@@ -119,14 +133,14 @@ export class ClusterView {
     this.trends.record(this.#latest);
     if (isPeriodOver) this.#addPoint();
     for (const listener of this.#listeners) listener();
-    const isUrgent = this.#listeners.size > 0 || verdict.severity === "critical";
+    const isUrgent = this.#isWatched || verdict.severity === "critical";
     this.#scheduleTick(isUrgent ? livePeriodMs : periodMs);
   }
 
   /** Tells the listeners of a new leader, for as long as `polling` is in progress. */
   #followElection(polling: Promise<unknown>): void {
     const check = async (): Promise<void> => {
-      if (this.#polling !== polling || this.#listeners.size === 0) return;
+      if (this.#polling !== polling || !this.#isWatched) return;
       const current = await withCurrentLeader(this.config.replica, this.#latest);
       if (this.#polling !== polling) return;
       this.#followElection(polling);
@@ -134,7 +148,7 @@ export class ClusterView {
       this.#latest = current;
       for (const listener of this.#listeners) listener();
     };
-    if (this.#listeners.size > 0) setTimeout(() => void check(), leaderCheckMs).unref();
+    if (this.#isWatched) setTimeout(() => void check(), leaderCheckMs).unref();
   }
 
   /** Concurrent calls share one poll. Resolves to undefined if the node has stopped, which makes its peers look silent. */

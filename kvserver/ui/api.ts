@@ -3,8 +3,8 @@
 import { useEffect, useState } from "preact/hooks";
 import { dropToken, getToken, useLogin } from "./login.js";
 
-/** The event stream or a request is considered dead after this long without a message. */
-export const maxSilenceMs = 10_000;
+/** A request is considered dead after this long without a response. */
+const maxSilenceMs = 10_000;
 
 export interface PollResult<T> {
   readonly value: T | null;
@@ -50,6 +50,8 @@ export async function fetchResult<T>(
   const token = getToken();
   try {
     const response = await fetch(path, {
+      // Otherwise the browser makes the tabs wait for each other's requests to one URL.
+      cache: "no-store",
       headers: token ? { authorization: `Bearer ${token}` } : {},
       signal: AbortSignal.any([signal, AbortSignal.timeout(timeoutMs)]),
     });
@@ -61,8 +63,12 @@ export async function fetchResult<T>(
       reason || `The request failed with HTTP status ${`${status} ${statusText}`.trim()}.`;
     const needsPassword = headers.has("www-authenticate");
     // An administrator exists by now. The token would take the password's place in the header.
-    if (token !== null && needsPassword) dropToken(token, { isSilent: true });
-    else if (token !== null && [401, 403].includes(status) && asksForLink(error)) dropToken(token);
+    if (token !== null && needsPassword) dropToken(token, null);
+    else if (token !== null && [401, 403].includes(status) && asksForLink(error)) {
+      // Only a node with a secret fails the authentication. One without it treats the sender as a visitor.
+      dropToken(token, status === 401 ? "secret" : "node");
+      return await fetchResult(path, signal, timeoutMs);
+    }
     return { value: null, error, isTemporary: status === 429 || status >= 500, needsPassword };
   } catch {
     return noResponse;

@@ -5,7 +5,7 @@ import { Command } from "./command.js";
 import { clockTime } from "./format.js";
 import { Banner } from "./health/verdict.js";
 import type { Live } from "./live.js";
-import { useLogin } from "./login.js";
+import { type LoginProblem, useLogin } from "./login.js";
 import { OtherNodes } from "./otherNodes.js";
 import { LoginAdvice } from "./problem.js";
 
@@ -66,16 +66,43 @@ export function Lagging({ overview }: { readonly overview: Overview }) {
 
 /** @param hasAdvice false on a tab that needs a login, and so gives the advice itself. */
 export function LoginNotice({ hasAdvice }: { readonly hasAdvice: boolean }) {
-  const { problem } = useLogin();
+  const { token, problem } = useLogin();
   if (problem === null) return null;
+  const isLoggedIn = token !== null;
+  const [headline, cause] = describeLoginProblem(problem, isLoggedIn);
   return (
     <div role="alert" class="card login">
-      <b>
-        {problem === "expired"
-          ? "Your login has expired."
-          : "The login link was rejected. It may be incomplete, for another node, or from before a restart."}
-      </b>
-      {hasAdvice && <LoginAdvice />}
+      <p>
+        <b>{headline}</b> {cause} {isLoggedIn && "You are still logged in."}
+      </p>
+      {hasAdvice && !isLoggedIn && <LoginAdvice />}
     </div>
   );
+}
+
+function describeLoginProblem(
+  problem: LoginProblem,
+  isLoggedIn: boolean,
+): [headline: string, cause?: string] {
+  const rejected = "The login link was rejected.";
+  switch (problem.kind) {
+    case "expired":
+      return [isLoggedIn ? "The login link has expired." : "Your login has expired."];
+    case "incomplete":
+      return [rejected, "It is incomplete, or has extra characters."];
+    case "rejected":
+      return [
+        rejected,
+        problem.signer === "secret"
+          ? "It was created with a wrong secret, or for another cluster."
+          : "This node has no secret, so a link works only on the node that issued it, and only until that node restarts.",
+      ];
+    case "ended":
+      return [
+        "Your login has ended.",
+        problem.signer === "secret"
+          ? "Rotating the cluster's secret ends every login."
+          : "A restart ends every login on a node that has no secret.",
+      ];
+  }
 }

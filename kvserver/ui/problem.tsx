@@ -12,13 +12,13 @@ export function LoginAdvice() {
   // The command rejects any other URL.
   if (protocol === "http:" && isLoopbackName(hostname) && /^[\w./-]+$/.test(pathname))
     return (
-      <p>
+      <p class="login-advice">
         To log in, open the link that this command prints:
         <Command words={["admin", "link", origin + pathname]} />
       </p>
     );
   return (
-    <p>
+    <p class="login-advice">
       To log in, run this command, and append the link's <code>#token=…</code> to this page's URL:
       <Command words={["admin", "link"]} />
     </p>

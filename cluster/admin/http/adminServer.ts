@@ -71,10 +71,7 @@ export function createAdminPages(config: AdminServerConfig): Record<string, Http
   };
   const addGuarded = (path: string, handle: Handler): void =>
     add(path, async (query, controller, fields) => {
-      const caller = await identifyCaller(
-        { path, query, controller, host: fields[":authority"] },
-        config,
-      );
+      const caller = await identifyCaller({ path, controller, host: fields[":authority"] }, config);
       try {
         return await handle(query, caller);
       } catch (error) {

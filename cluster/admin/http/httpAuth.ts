@@ -30,7 +30,6 @@ export interface HttpAuthConfig {
 
 interface PageRequest {
   readonly path: string;
-  readonly query: URLSearchParams;
   readonly host: string | undefined;
   readonly controller: MprpcController;
 }
@@ -59,7 +58,7 @@ export function requireFullStatus(statusDetail: StatusDetail | null): void {
 
 /** Authenticates a request by token, client certificate or HTTP Basic credentials. @throws HttpError */
 export async function identifyCaller(
-  { path, query, host, controller }: PageRequest,
+  { path, host, controller }: PageRequest,
   config: HttpAuthConfig,
 ): Promise<HttpCaller> {
   const { access, secret, generatedSecret } = config;
@@ -71,10 +70,7 @@ export async function identifyCaller(
     if (controller.origin.encrypted !== true || (needsLogin && path !== "/metrics"))
       throw new HttpError(403, tunnelAdvice);
   }
-  // An EventSource can't send headers (RFC 6750, section 2.3).
-  const token =
-    /^Bearer (.*)/i.exec(controller.metadata.get("authorization") ?? "")?.[1] ??
-    query.get("access_token");
+  const token = /^Bearer (.*)/i.exec(controller.metadata.get("authorization") ?? "")?.[1] ?? null;
   const hasToken = token !== null && secret !== undefined;
   const isTokenInvalid = (): boolean => hasToken && !isValidAdminToken(token, secret.value, path);
   if (isTokenInvalid())

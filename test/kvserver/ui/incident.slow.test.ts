@@ -131,7 +131,7 @@ describe.skipIf(chromiumPath === null)("the admin UI in an incident", () => {
       // A poll may have been aborted in the meantime.
       devTools.send("Fetch.continueRequest", { requestId }).catch(() => {});
     });
-    const patterns = ["overview", "events"].map((name) => ({ urlPattern: `*/api/${name}` }));
+    const patterns = [{ urlPattern: "*/api/overview" }];
     await devTools.send("Fetch.enable", { handleAuthRequests: true, patterns });
     await cluster.call(AccessMethods.Change, {
       set_user: { name: "root", admin: true },

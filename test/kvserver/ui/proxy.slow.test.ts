@@ -43,7 +43,7 @@ test.skipIf(chromiumPath === null).each([
   const env = hasSecret ? { KV_SECRET: secret } : { KV_NODES: cluster.nodesFile };
   const { out } = await runInTerminal(command, ["link"], { env });
   const { page } = await openPage(browser, address + new URL(out).hash);
-  // The tab appears with the first message of the event stream.
+  // The tab appears with the first overview.
   await page.getByRole("link", { name: "Keys" }).click();
   await page.getByRole("link", { name: "shop/" }).waitFor();
   expect(page.url()).toBe(`${address}#keys`);

@@ -44,21 +44,11 @@ function respond(
     "api/size": () => prefixSize(parameters),
     "api/key": () => keyView(parameters),
   };
-  if (path === "api/events") return stream(state, response);
   const create = routes[path];
   if (create === undefined) return sendFile(path || "index.html", response);
   const body = create();
   response.writeHead(body === null ? 404 : 200, { "content-type": "application/json" });
   response.end(body ? JSON.stringify(body) : "key not found");
-}
-
-function stream(state: string, response: ServerResponse): void {
-  response.writeHead(200, { "content-type": "text/event-stream" });
-  const send = (): void =>
-    void response.write(`data: ${JSON.stringify(recordedState(state).overview)}\n\n`);
-  send();
-  const timer = setInterval(send, 1000);
-  response.on("close", () => clearInterval(timer));
 }
 
 function sendFile(name: string, response: ServerResponse): void {

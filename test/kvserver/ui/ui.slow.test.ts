@@ -98,10 +98,9 @@ describe.skipIf(chromiumPath === null)("the admin UI", () => {
     const { overview } = recordedState("healthy");
     const json = { ...overview, isEmbedded: true, nodes: overview.nodes.slice(0, 1) };
     const { page } = await openPage(browser, "about:blank");
-    const body = `data: ${JSON.stringify(json)}\n\n`;
-    await page.route("**/api/events", async (route) => {
+    await page.route("**/api/overview", async (route) => {
       await page.route(/livez|api/, (later) => later.abort());
-      await route.fulfill({ contentType: "text/event-stream", body });
+      await route.fulfill({ json });
     });
     await page.goto(`${address}/healthy/`);
     await page.getByText("The cluster has no other node").waitFor();

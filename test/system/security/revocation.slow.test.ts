@@ -249,10 +249,14 @@ test("removing the user root does not lock out the holders of the shared secret"
 test("a rotation of the secret ends the admin port's tokens", async () => {
   const secret = [randomBytes(32).toString("hex"), randomBytes(32).toString("hex")];
   cluster = await startNodes(1, { adminPort: -1 }, { secret, etcd: true });
-  const url = `http://127.0.0.1:${cluster.nodes[0]!.port + 1000}/api/keys?access_token=`;
+  const url = `http://127.0.0.1:${cluster.nodes[0]!.port + 1000}/api/keys`;
   const tokens = secret.map((it) => createAdminToken(it, Date.now() + 3_600_000));
   const getStatuses = () =>
-    Promise.all(tokens.map(async (it) => (await requestHttp(url + it)).status));
+    Promise.all(
+      tokens.map(
+        async (it) => (await fetch(url, { headers: { authorization: `Bearer ${it}` } })).status,
+      ),
+    );
   await expect.poll(getStatuses, { timeout: waitTimeoutMs }).toEqual([200, 200]);
   secret.pop();
   await cluster.restartAll();
