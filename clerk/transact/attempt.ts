@@ -204,7 +204,7 @@ export class TransactionAttempt<In = string | Uint8Array, Out = DefaultOut<In>> 
     return this.#state.hasEnded;
   }
 
-  /** Resolves when `transact` has ended, to undefined if another attempt has followed this one. @internal */
+  /** Resolves when `transact` has ended, to undefined if a later attempt has succeeded. @internal */
   observe(): Promise<CallOutcome | undefined> {
     this.#checkOpen();
     return new Promise((resolve) => this.#state.observers.push(resolve));

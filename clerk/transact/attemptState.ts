@@ -23,7 +23,7 @@ export class AttemptState {
   readonly writes: OwnWrites;
   /** The reads in progress. */
   readonly pending = new Set<Promise<unknown>>();
-  /** Called at the end of the whole call, with undefined if another attempt has followed this one. */
+  /** Called at the end of the whole call, with undefined if a later attempt has succeeded. */
   readonly observers: ((outcome: CallOutcome | undefined) => void)[] = [];
   hasEnded = false;
   /** An edit for each key whose value was read, by its Latin-1 text. */

@@ -1,4 +1,4 @@
-import { equalBytes, noBytes, toLatin1 } from "../../lib/bytes.js";
+import { equalBytes, noBytes } from "../../lib/bytes.js";
 import { getErrorCode } from "../../lib/errors.js";
 import type { KvEntry, Range } from "../../proto/keyValue.js";
 import type { CallOptions } from "../calls/call.js";
@@ -24,20 +24,15 @@ export class Snapshot {
   revision = 0;
   /** What could not be read because the revision has left the history. The function may have caught that error. */
   compacted: Range | undefined;
-  /** Only the read that chooses the revision waits for the Clerk's earlier writes of its keys, so a later one can miss them. */
-  mayMissEarlierWrite = false;
-  readonly #earlierWrites: ReadonlySet<string>;
+  /** The keys that were read after the revision was chosen, and so without waiting for the Clerk's earlier writes. */
+  readonly lateKeys: Uint8Array[] = [];
   #history: Uint8Array | undefined;
   /** The read in flight that is to choose the revision. Never rejects. */
   #choosing: Promise<unknown> | undefined;
   #batch: { readonly reads: KeyRead[]; readonly entries: Promise<Entries> } | undefined;
 
-  /**
-   * @param options with a shared deadline.
-   * @param earlierWrites see `PendingKeys.listNames`.
-   */
-  constructor(calls: Calls, options: CallOptions, earlierWrites: ReadonlySet<string>) {
-    this.#earlierWrites = earlierWrites;
+  /** @param options with a shared deadline. */
+  constructor(calls: Calls, options: CallOptions) {
     this.#calls = calls;
     this.#options = options;
   }
@@ -77,10 +72,7 @@ export class Snapshot {
   async #readKeys(reads: readonly KeyRead[]): Promise<Entries> {
     const read = () => {
       const { revision } = this;
-      if (revision > 0 && this.#earlierWrites.size > 0)
-        this.mayMissEarlierWrite ||= reads.some(({ key }) =>
-          this.#earlierWrites.has(toLatin1(key)),
-        );
+      if (revision > 0) for (const { key } of reads) this.lateKeys.push(key);
       return readEntries(this.#calls, "transaction", reads, { revision }, this.#options);
     };
     return (await this.#send({ key: reads[0]!.key, end: noBytes }, read)).entries;

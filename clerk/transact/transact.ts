@@ -8,6 +8,7 @@ import type { Range } from "../../proto/keyValue.js";
 import { replicated } from "../../proto/limits.js";
 import type { CallOptions } from "../calls/call.js";
 import type { Calls } from "../calls/calls.js";
+import type { EarlierWrites } from "../calls/pendingKeys.js";
 import { countItems } from "../calls/write.js";
 import { addAdvice, ClerkError, invalidArgument } from "../clerkError.js";
 import { Transaction } from "../transaction.js";
@@ -34,8 +35,9 @@ export class Transact<In, Out, Result> {
   readonly #options: CallOptions & { readonly timeoutMs: number };
   /** The observers of each attempt so far. */
   readonly #attempts: AttemptState["observers"][] = [];
-  /** The keys whose writes the Clerk had pending at the time of the call, until they are known to have settled. */
-  readonly #earlierWrites: Set<string>;
+  readonly #earlierWrites: EarlierWrites;
+  /** The keys whose earlier writes are known to have settled, by their Latin-1 text. */
+  readonly #awaitedKeys = new Set<string>();
   #lastAttemptMs = 0;
 
   constructor(
@@ -48,7 +50,7 @@ export class Transact<In, Out, Result> {
     this.#view = view;
     this.#work = work;
     this.#options = calls.withSharedDeadline(options);
-    this.#earlierWrites = new Set(calls.pendingKeys.listNames());
+    this.#earlierWrites = calls.pendingKeys.observeEarlierWrites();
   }
 
   async run(): Promise<Awaited<Result>> {
@@ -60,13 +62,16 @@ export class Transact<In, Out, Result> {
       this.#notify({ ok: false, error });
       const followsConflict = getErrorCode(error) === "TIMEOUT" && this.#attempts.length > 1;
       throw followsConflict ? addAdvice(error, strayWriteAdvice) : error;
+    } finally {
+      this.#earlierWrites.release();
     }
   }
 
   #notify(outcome: CallOutcome): void {
     const last = this.#attempts.at(-1);
     for (const observers of this.#attempts)
-      for (const observe of observers) observe(observers === last ? outcome : undefined);
+      for (const observe of observers)
+        observe(outcome.ok && observers !== last ? undefined : outcome);
   }
 
   /** After a conflict, a Clerk's transactions of that key take turns, so that n of them need about 2n attempts, not n². */
@@ -100,11 +105,14 @@ export class Transact<In, Out, Result> {
     const { environment } = this.#calls;
     const startMs = environment.now();
     const transaction = new Transaction(this.#calls, this.#view);
-    const snapshot = new Snapshot(this.#calls, this.#options, this.#earlierWrites);
+    const snapshot = new Snapshot(this.#calls, this.#options);
     const state = new AttemptState(snapshot, transaction.steps.operations);
     this.#attempts.push(state.observers);
     const settled = await this.#callFunction(state, transaction);
-    if (snapshot.mayMissEarlierWrite) return this.#attemptAfterEarlierWrites();
+    const missed = snapshot.lateKeys.filter(
+      (key) => this.#earlierWrites.includes(key) && !this.#awaitedKeys.has(toLatin1(key)),
+    );
+    if (missed.length > 0) return this.#attemptAfterWrites(missed);
     const conflict = snapshot.compacted ?? (await this.#finish(state, transaction, settled));
     this.#lastAttemptMs = environment.now() - startMs;
     if (conflict !== undefined) return { conflict };
@@ -113,10 +121,9 @@ export class Transact<In, Out, Result> {
   }
 
   /** A Clerk reads its own writes. Waiting for them before every first attempt would slow down a busy application. */
-  async #attemptAfterEarlierWrites(): Promise<Outcome<Awaited<Result>>> {
-    const keys = Array.from(this.#earlierWrites, (name) => Buffer.from(name, "latin1"));
+  async #attemptAfterWrites(keys: readonly Uint8Array[]): Promise<Outcome<Awaited<Result>>> {
     await this.#calls.read("transaction", {}, this.#options, keys);
-    this.#earlierWrites.clear();
+    for (const key of keys) this.#awaitedKeys.add(toLatin1(key));
     return this.#attempt();
   }
 

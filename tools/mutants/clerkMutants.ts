@@ -379,7 +379,7 @@ export const clerkMutants: readonly Mutant[] = [
     breaks: "a Clerk doesn't read its own write",
     layer,
     file: "clerk/transact/transact.ts",
-    from: "if (snapshot.mayMissEarlierWrite) return this.#attemptAfterEarlierWrites();",
+    from: "if (missed.length > 0) return this.#attemptAfterWrites(missed);",
     to: "",
   },
   {

@@ -73,7 +73,7 @@ export class Delivery {
   /** Whether the handler has returned, and one of its transactions has deleted the job. */
   isAcknowledged = false;
   readonly #claim: Claim;
-  /** One for each call of `job.commit`. It is undefined if `transact` has discarded that attempt. They never reject. */
+  /** One for each call of `job.commit`. It is undefined if `transact` has succeeded in a later attempt. They never reject. */
   readonly #commits: Promise<CommitResult | undefined>[] = [];
 
   constructor(claim: Claim) {

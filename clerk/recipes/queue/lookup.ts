@@ -34,17 +34,13 @@ export async function findJob(
     if (entry === undefined) return { state: "missing" };
     const record = parseRecord(entry.value);
     if (record === undefined) return { state: "corrupt" };
-    const keys = [prefixes.records + id, ...listStateKeys(record)];
+    const { claim, due, dead } = getKeys(record.position);
+    const keys = [prefixes.records + id, claim, due, dead];
     const [latest, ...values] = await store.getMany(keys, options);
     if (latest !== entry.value) continue;
     const state = toState(values);
     return state === "corrupt" ? { state } : { state, record, revision: entry.revision };
   }
-}
-
-function listStateKeys({ position }: JobRecord): string[] {
-  const { claim, due, dead } = getKeys(position);
-  return [claim, due, dead];
 }
 
 function toState([claim, due, dead]: readonly (string | undefined)[]): Placement | "corrupt" {
@@ -85,7 +81,11 @@ export function cancelInAttempt(attempt: QueueAttempt, id: string): Promise<bool
     if (text === undefined || attempt.hasEnded) return "missing";
     const record = parseRecord(text);
     if (record === undefined) return "corrupt";
-    const state = toState(await attempt.getMany(listStateKeys(record)));
+    // Each key that is read takes one of the commit's checks, so `dead` is read only if it matters.
+    const keys = getKeys(record.position);
+    const [claim, due] = await attempt.getMany([keys.claim, keys.due]);
+    const dead = due === undefined && !attempt.hasEnded ? await attempt.get(keys.dead) : undefined;
+    const state = toState([claim, due, dead]);
     if (state !== "due") return state;
     erase(vacate(steps, record.position), record.position);
     return "canceled";

@@ -118,14 +118,17 @@ test("job.commit(tx) finishes the job in the attempt that commits, and only once
   expect([...results, await clerk.get("n")]).toEqual([undefined, undefined, "CHECK_FAILED", "11"]);
 });
 
-test("only the last attempt's job.commit(tx) decides whether the run has failed", async () => {
+test("after job.commit(tx), a run has failed unless transact succeeds", async () => {
   const { clerk, queue } = await open();
   const { errors, onError } = collectErrors();
-  for (const id of ["changes its mind", "hides a failure"]) await queue.enqueue("", { id });
+  for (const id of ["changes its mind", "hides a failure", "hides a later failure"])
+    await queue.enqueue("", { id });
   const handle = (job: Job<string>) =>
     clerk
       .transact(async (tx) => {
-        if (await tx.has(job.id)) return;
+        const isRerun = await tx.has(job.id);
+        if (isRerun && job.id === "hides a later failure") throw new Error("no");
+        if (isRerun) return;
         job.commit(tx);
         if (job.id === "hides a failure") throw new Error("no");
         await clerk.put(job.id, "");
@@ -136,8 +139,11 @@ test("only the last attempt's job.commit(tx) decides whether the run has failed"
     const { waiting, active } = await queue.counts();
     return waiting + active === 0;
   });
-  expect(await queue.counts()).toMatchObject({ delayed: 1 });
-  expect(errors).toEqual([expect.stringMatching(/hides a failure.*not committed/)]);
+  expect(await queue.counts()).toMatchObject({ delayed: 2 });
+  expect(errors).toEqual([
+    expect.stringMatching(/hides a failure.*not committed/),
+    expect.stringMatching(/hides a later failure.*not committed/),
+  ]);
 });
 
 test("other ways to combine a job with transact show the right one", async () => {
@@ -151,4 +157,11 @@ test("other ways to combine a job with transact show the right one", async () =>
     async () => job.commit(clerk.transact(() => {}) as never),
   ];
   for (const guess of guesses) await expect(guess()).rejects.toThrow("job.commit(tx)");
+});
+
+test("one transact can cancel a thousand jobs", async () => {
+  const { clerk, queue } = await open();
+  const ids = await Promise.all(Array.from({ length: 1_000 }, () => queue.enqueue("")));
+  await clerk.transact((tx) => Promise.all(ids.map((id) => queue.cancelIn(tx, id))));
+  expect(await queue.counts()).toMatchObject({ waiting: 0 });
 });
