@@ -23,10 +23,12 @@ export function toFrozenCopy<Value>(root: Value): Value {
     if (Array.isArray(copy)) for (const item of original as unknown[]) copy.push(getCopy(item));
     else
       for (const name of Reflect.ownKeys(original)) {
-        // An assignment would turn a getter into a constant, and a field named `__proto__` into the prototype.
         const property = Object.getOwnPropertyDescriptor(original, name)!;
         if ("value" in property) property.value = getCopy(property.value);
-        Object.defineProperty(copy, name, property);
+        // An assignment is much faster, but would turn a getter into a constant, and `__proto__` into the prototype.
+        const isOrdinary = "value" in property && property.enumerable && !(name in copy);
+        if (isOrdinary) (copy as Record<PropertyKey, unknown>)[name] = property.value;
+        else Object.defineProperty(copy, name, property);
       }
     Object.freeze(copy);
   }

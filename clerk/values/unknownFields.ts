@@ -194,7 +194,7 @@ function hasUnknownFields(value: unknown, form: unknown, found: UnknownFields): 
 
 function rejectUnidentified(): never {
   throw new TypeError(
-    "the schema sorts, filters or changes the items of an array, so the stored fields that it doesn't know can't be matched to their items. Use a schema that keeps unknown fields, such as z.looseObject, or write a structuredClone of the value to drop them",
+    "the schema sorts, filters or changes the items of an array, so the stored fields that it doesn't know can't be matched to their items. Use a schema that keeps unknown fields, such as z.looseObject. If it also filters the items, or to drop those fields, write a structuredClone of the value",
   );
 }
 
