@@ -1,5 +1,6 @@
 import { toPromise } from "../../../cluster/requestError.js";
 import { equalBytes, KiB, noBytes, toHex, toLatin1 } from "../../../lib/bytes.js";
+import { formatDuration } from "../../../lib/duration.js";
 import { escapeBytes, escapeControls } from "../../../lib/escape.js";
 import { clearTimeout, setTimeout, yieldToEventLoop } from "../../../lib/timers.js";
 import {
@@ -19,6 +20,7 @@ import { MessageReader } from "../../../rpc/messageReader.js";
 import type { MprpcController } from "../../../rpc/mprpcController.js";
 import { RpcError, RpcStatus } from "../../../rpc/status.js";
 import { toAsyncIterable } from "../../../rpc/streamSource.js";
+import type { FrontEndParts } from "../../requests/serviceParts.js";
 import type { User } from "../../state/users/users.js";
 import { type EncodedResult, type EntryFormat, type Store, type StoreReply } from "../../store.js";
 import { nativeWatchOptions, type EncodedReply } from "../../watch/events.js";
@@ -233,7 +235,7 @@ export async function readRanges(
 
 /** Returns a key's current value and its history. @throws HttpError if it has neither. */
 export async function getKeyView(
-  store: Store,
+  { store, compactor }: Pick<FrontEndParts, "store" | "compactor">,
   { controller }: StoreCaller,
   key: Uint8Array,
 ): Promise<KeyView> {
@@ -242,13 +244,19 @@ export async function getKeyView(
   const until = entry?.modRevision ?? store.revision;
   // Cancel the watch after a while, because it would wait indefinitely if the node has no memory for a large reply.
   const timer = setTimeout(() => controller.startCancel(), maxHistoryMs);
-  const history = await readHistory(store, controller, key, until).catch((error: unknown) => {
+  const versions = await readHistory(store, controller, key, until).catch((error: unknown) => {
     if (error instanceof RpcError) return { history: null, historyFloor: 0 };
     throw error;
   });
   clearTimeout(timer);
+  const floor = versions.historyFloor;
+  const history = {
+    ...versions,
+    historyReach: describeReach(floor, compactor.getAge(floor).minMs),
+  };
   if (entry === undefined) {
-    if (history.history?.length === 0) throw new HttpError(404, notFound);
+    if (history.history?.length === 0)
+      throw new HttpError(404, `${notFound} ${history.historyReach}`);
     return { key: formatKey(key), ...absent, ...history };
   }
   const { value, modRevision, createRevision, version, lease, ttlMs } = entry;
@@ -263,6 +271,12 @@ export async function getKeyView(
     lease: lease.length > 0 ? toHex(lease) : null,
     ...history,
   };
+}
+
+function describeReach(floor: number, minAgeMs: number): string {
+  if (floor <= 1) return "The history reaches back to the first revision.";
+  const age = minAgeMs < 1000 ? "" : `, at least ${formatDuration(minAgeMs)} ago`;
+  return `The history reaches back to revision ${floor.toLocaleString("en")}${age}. Earlier revisions have been compacted.`;
 }
 
 /** Replays a key's changes up to `until`. This uses a watch, because reads of past revisions cannot find deletions. */
@@ -361,6 +375,6 @@ function getCommonPrefix({ key, end }: Range): Uint8Array {
   return length < 0 || isPrefixRange({ key, end }) ? key : key.subarray(0, length);
 }
 
-function toBase64(bytes: Uint8Array): string {
+export function toBase64(bytes: Uint8Array): string {
   return Buffer.from(bytes).toString("base64url");
 }

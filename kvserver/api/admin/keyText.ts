@@ -36,9 +36,18 @@ export function formatKey(key: Uint8Array): string {
 }
 
 export function parseKey(text: string): Uint8Array {
+  return unescapeBytes(text, escapes);
+}
+
+/** Unlike `parseKey`, takes every \xNN for a byte, as `kv --escaped` does. */
+export function parseEveryEscape(text: string): Uint8Array {
+  return unescapeBytes(text, /\\x([0-9a-fA-F]{2})/);
+}
+
+function unescapeBytes(text: string, escape: RegExp): Uint8Array {
   // Odd-numbered parts are the captured hex digits.
   const bytes = text
-    .split(escapes)
+    .split(escape)
     .flatMap((part, at) =>
       at % 2 === 0 ? [...encoder.encode(part)] : [Number.parseInt(part, 16)],
     );

@@ -10,7 +10,7 @@ import type { FrontEndParts } from "../../requests/serviceParts.js";
 import { KeyRanges } from "../../state/users/keyRanges.js";
 import type { User } from "../../state/users/users.js";
 import { type LeaseInfo, type LeaseListing } from "../../store.js";
-import { formatRange, formatValue, readRanges, type StoreCaller } from "./keyBrowser.js";
+import { formatRange, formatValue, readRanges, toBase64, type StoreCaller } from "./keyBrowser.js";
 import { formatKey } from "./keyText.js";
 import {
   maxListed,
@@ -67,7 +67,10 @@ async function toLeaseViews(
   const holders = new Map(
     heads.map(({ key, createRevision }, at) => {
       const value = decodeEntries(found[at]!.chunks)[0]?.value ?? null;
-      return [toLatin1(key), toHolder(value, createRevision, compactor.getAge(createRevision))];
+      return [
+        toLatin1(key),
+        toHolder(key, value, createRevision, compactor.getAge(createRevision)),
+      ];
     }),
   );
   return leases.map(({ id, owner, ttlMs, leftMs, keys }) => ({
@@ -91,13 +94,16 @@ async function toLeaseViews(
 }
 
 function toHolder(
+  key: Uint8Array,
   value: Uint8Array | null,
   token: number,
   { minMs, maxMs }: RevisionAge,
 ): LockHolder {
   const isOlder = maxMs - minMs > Math.max(ageToleranceMs, minMs * ageToleranceShare);
+  const shown = value && formatValue(value, holderBytesShown);
   return {
-    value: value && formatValue(value, holderBytesShown).value,
+    value: shown?.value ?? null,
+    ...((shown === null || shown.isTruncated) && { keyBase64: toBase64(key) }),
     token,
     ageMs: minMs,
     isOlder,

@@ -24,7 +24,7 @@ export function extendAdmin(server: FrontEndParts): AdminExtension {
       listKeys(store, identify(caller), getBytes(query, "prefix"), getBytes(query, "after")),
     "/api/size": (query, caller) =>
       measurePrefix(store, identify(caller), getBytes(query, "prefix"), getBytes(query, "after")),
-    "/api/key": (query, caller) => getKeyView(store, identify(caller), getBytes(query, "key")),
+    "/api/key": (query, caller) => getKeyView(server, identify(caller), getBytes(query, "key")),
   };
   return { routes, getMetrics: () => getStoreMetrics(server), getUsage: getStoreUsage };
 }

@@ -73,6 +73,8 @@ export interface KeyView {
   history: KeyVersion[] | null;
   /** Revisions below this one have been compacted. */
   historyFloor: number;
+  /** Says how far back the history reaches, unless it is null. A 404 response says the same. */
+  historyReach: string;
 }
 
 export interface LockView {
@@ -89,6 +91,8 @@ export interface LockHolder {
    * the holders' values are too large to be read in one request, or if the lock has just been released.
    */
   value: string | null;
+  /** The key that has the whole value. Present only if `value` is truncated or null. */
+  keyBase64?: string;
   /** The fencing token. */
   token: number;
   /** Time since the holder requested the lock, which includes its wait in the queue. */

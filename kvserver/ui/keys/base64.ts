@@ -5,8 +5,8 @@ import { formatKey, parseKey, toBinaryString } from "../../api/admin/keyText.js"
 /** A node accepts 16 KiB of HTTP headers, which include the URL. */
 export const maxQueryLength = 15_000;
 
-export function encodeKey(text: string): string {
-  const base64 = btoa(toBinaryString(parseKey(text)));
+export function encodeKey(text: string, parse = parseKey): string {
+  const base64 = btoa(toBinaryString(parse(text)));
   return base64.replaceAll("+", "-").replaceAll("/", "_").replaceAll("=", "");
 }
 

@@ -1,4 +1,5 @@
 import { useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
+import { parseKey } from "../../api/admin/keyText.js";
 import { maxListed, type KeyVersion, type KeyView } from "../../api/admin/storeApiTypes.js";
 import { usePolled } from "../api.js";
 import { Command } from "../command.js";
@@ -86,7 +87,8 @@ function Current({ view }: { readonly view: KeyView }) {
           </div>
         ))}
       </dl>
-      <Value text={value} isTruncated={view.isTruncated} />
+      <Value text={value} />
+      {view.isTruncated && <Truncated view={view} />}
     </>
   );
 }
@@ -101,22 +103,25 @@ function History({ view }: { readonly view: KeyView }) {
         <PausedList
           items={older ?? []}
           getId={({ revision }) => revision}
-          render={(one) => <Version key={one.revision} version={one} />}
+          render={(one) => <Version key={one.revision} view={view} version={one} />}
         />
       </div>
       <p class="quiet">
-        {older === undefined && "Unavailable: the node is busy."}
         {older?.length === 0 && "None. "}
         {history?.length === maxListed.versions &&
           `Only the latest ${maxListed.versions} versions are shown. `}
-        {view.historyFloor > 1 &&
-          `Revisions before ${count(view.historyFloor)} have been compacted.`}
+        {history === null ? "Unavailable: the node is busy." : view.historyReach}
       </p>
     </>
   );
 }
 
-function Version({ version: { revision, value, isTruncated } }: { readonly version: KeyVersion }) {
+interface VersionProps {
+  readonly view: KeyView;
+  readonly version: KeyVersion;
+}
+
+function Version({ view, version: { revision, value, isTruncated } }: VersionProps) {
   if (value === null) return <p class="deleted">Deleted at revision {count(revision)}</p>;
   return (
     <details>
@@ -124,8 +129,21 @@ function Version({ version: { revision, value, isTruncated } }: { readonly versi
         <span class="quiet">Revision {count(revision)}</span>{" "}
         {value === "" ? "(empty)" : <code>{showReturns(value.slice(0, 200))}</code>}
       </summary>
-      <Value text={value} isTruncated={isTruncated} />
+      <Value text={value} />
+      {isTruncated && <Truncated view={view} revision={revision} />}
     </details>
+  );
+}
+
+/** Shows the command that prints the current value, or that of an earlier revision. */
+function Truncated({ view, revision }: { readonly view: KeyView; readonly revision?: number }) {
+  // The oldest value may have been written before the oldest revision that can be read.
+  const flags = revision ? ["--revision", `${Math.max(revision, view.historyFloor)}`] : [];
+  return (
+    <p class="quiet">
+      The value is truncated. To print all of it:
+      <Command words={["kv", "get"]} flags={flags} operands={[parseKey(view.key)]} />
+    </p>
   );
 }
 
@@ -134,7 +152,7 @@ function showReturns(text: string): string {
   return text.replaceAll("\r", "\\x0d");
 }
 
-function Value({ text, isTruncated }: { readonly text: string; readonly isTruncated: boolean }) {
+function Value({ text }: { readonly text: string }) {
   const json = useMemo(() => formatJson(text), [text]);
   const [isRaw, setIsRaw] = useState(false);
   if (text === "") return <p class="value quiet">The value is empty.</p>;
@@ -144,7 +162,6 @@ function Value({ text, isTruncated }: { readonly text: string; readonly isTrunca
         <button onClick={() => setIsRaw(!isRaw)}>{isRaw ? "Format JSON" : "Show raw"}</button>
       )}
       <pre tabIndex={0}>{isRaw || json === null ? showReturns(text) : json}</pre>
-      {isTruncated && <p class="quiet">The value is truncated.</p>}
     </div>
   );
 }

@@ -1,3 +1,5 @@
+import { useLayoutEffect } from "preact/hooks";
+import { parseEveryEscape } from "../../api/admin/keyText.js";
 import {
   keyDelimiters,
   type KeyEntry,
@@ -7,13 +9,13 @@ import {
 import { usePolled } from "../api.js";
 import { Command } from "../command.js";
 import { getRows } from "../focus.js";
-import { bytes, counted } from "../format.js";
+import { bytes, clockTime, counted } from "../format.js";
 import { Icon } from "../icon.js";
 import { RequestStatus } from "../requestFailure.js";
 import { linkTo } from "../route.js";
-import { decodeKey, maxQueryLength } from "./base64.js";
+import { decodeKey, encodeKey, maxQueryLength } from "./base64.js";
 import { KeyDetails } from "./keyDetails.js";
-import { leavePage, useListPlace } from "./listPlace.js";
+import { focusAwaitedList, leavePage, useListPlace } from "./listPlace.js";
 import { Search } from "./search.js";
 import { useSizes } from "./sizes.js";
 
@@ -90,8 +92,62 @@ function Listing({ path, place, selected }: ListingProps) {
           </a>
         </p>
       )}
-      {page?.entries.length === 0 && <p class="quiet">No readable keys with this prefix.</p>}
-      {page && page.entries.length > 0 && <Entries page={page} place={place} selected={selected} />}
+      {page && <Matches page={page} place={place} selected={selected} />}
+    </>
+  );
+}
+
+function Matches({ page, place, selected }: EntriesProps) {
+  const unescaped = encodeKey(page.prefix, parseEveryEscape);
+  const isEmpty = page.entries.length === 0;
+  const hasOtherReading = !place.after && unescaped !== encodeKey(page.prefix);
+  return (
+    <>
+      {isEmpty && <p class="quiet">No readable keys with this prefix.</p>}
+      {mayNameDeletedKey(page, place) && <HistoryLink name={page.prefix} place={place} />}
+      {!isEmpty && <Entries page={page} place={place} selected={selected} />}
+      {isEmpty && hasOtherReading && <UnescapedMatches prefix={unescaped} selected={selected} />}
+    </>
+  );
+}
+
+/** The key that equals the prefix would be listed first. A folder that has keys is not taken for a key. */
+function mayNameDeletedKey({ prefix, entries: [first] }: KeyPage, { after }: Place): boolean {
+  if (prefix === "" || after || first?.name === prefix) return false;
+  return first === undefined || !keyDelimiters.some((it) => prefix.endsWith(it));
+}
+
+function HistoryLink({ name, place }: { readonly name: string; readonly place: Place }) {
+  useLayoutEffect(focusAwaitedList, []);
+  return (
+    <p class="quiet unlisted">
+      Looking for a deleted key?{" "}
+      <a href={linkTo("keys", { ...place, key: place.prefix })}>
+        Show the history of <code>{name}</code>
+      </a>
+    </p>
+  );
+}
+
+interface UnescapedMatchesProps {
+  readonly prefix: string;
+  readonly selected: string | null;
+}
+
+/** In a search, \x64 first stands for itself, as in C:\x64. If no key matches, this lists those that have the byte. */
+function UnescapedMatches({ prefix, selected }: UnescapedMatchesProps) {
+  const { value: page, error } = usePolled<KeyPage>(`api/keys?prefix=${prefix}`, pollMs);
+  return (
+    <>
+      <RequestStatus value={page} error={error} />
+      {page && page.entries.length > 0 && (
+        <>
+          <p class="quiet">
+            With each \xNN as a byte, the prefix is <code>{page.prefix}</code>:
+          </p>
+          <Entries page={page} place={{ prefix, after: null }} selected={selected} />
+        </>
+      )}
     </>
   );
 }
@@ -126,7 +182,7 @@ interface EntriesProps {
 
 function Entries({ page, place, selected }: EntriesProps) {
   useListPlace(selected);
-  const { entries, resume } = useSizes(page.entries);
+  const { entries, countedAtMs, resume, recount } = useSizes(page.entries);
   const lastDelimiter = Math.max(...keyDelimiters.map((it) => page.prefix.lastIndexOf(it)));
   const parent = page.prefix.slice(0, lastDelimiter + 1);
   const totalBytes = entries.reduce((sum, entry) => sum + entry.bytes, 0);
@@ -154,6 +210,11 @@ function Entries({ page, place, selected }: EntriesProps) {
                 <small>{kind === "prefix" && bound + counted(entry.keys, "key")}</small>
                 <small>{bound + bytes(entry.bytes)}</small>
                 <progress value={entry.bytes} max={totalBytes || 1} aria-hidden="true" />
+                {kind === "prefix" && countedAtMs.has(entry.prefixBase64) && (
+                  <small class="counted">
+                    counted at {clockTime(countedAtMs.get(entry.prefixBase64)!)}
+                  </small>
+                )}
               </a>
             </li>
           );
@@ -173,6 +234,11 @@ function Entries({ page, place, selected }: EntriesProps) {
       {resume && (
         <p class="quiet">
           Sizes marked with ≥ are incomplete. <button onClick={resume}>Continue counting</button>
+        </p>
+      )}
+      {recount && (
+        <p class="quiet">
+          Sizes marked with a time are not updated. <button onClick={recount}>Count again</button>
         </p>
       )}
     </>

@@ -17,10 +17,15 @@ function findList(): HTMLElement | null {
   return document.querySelector(".rows");
 }
 
+/** Focuses the first row or, without one, the link to the history of the key that was searched for. */
 export function focusList(): void {
-  const [first] = getRows(findList());
+  const first = getRows(findList())[0] ?? document.querySelector<HTMLElement>(".unlisted a");
   if (first) first.focus();
   else isListAwaited = true;
+}
+
+export function focusAwaitedList(): void {
+  if (isListAwaited) focusList();
 }
 
 export function stopAwaitingList(): void {
@@ -53,7 +58,7 @@ export function useListPlace(selected: string | null): void {
     else if (!row) scrollTo(0, 0);
     else row.scrollIntoView({ block: hasFocus ? "nearest" : "center" });
     if (hasFocus) row?.focus({ preventScroll: true });
-    if (isListAwaited) focusList();
+    focusAwaitedList();
   }, [selected]);
   useLayoutEffect(trackPlace, [location.hash]);
 }

@@ -11,8 +11,10 @@ export function useSearchKey(): void {
       if (event.key !== "/" || event.target instanceof HTMLInputElement) return;
       event.preventDefault();
       const field = document.querySelector<HTMLInputElement>("input[type=search]");
-      if (field !== null && isVisible(field)) return field.select();
-      location.hash = "#keys?search";
+      if (field !== null && isVisible(field)) {
+        field.select();
+        field.scrollIntoView({ block: "center" });
+      } else location.hash = "#keys?search";
     };
     addEventListener("keydown", search);
     return () => removeEventListener("keydown", search);

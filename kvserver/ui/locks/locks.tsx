@@ -9,6 +9,7 @@ import { Card } from "../card.js";
 import { count, exactSpan, span } from "../format.js";
 import { useSavedScroll } from "../place.js";
 import { RequestStatus } from "../requestFailure.js";
+import { linkTo } from "../route.js";
 import { Table } from "../table.js";
 import { TimeLeft } from "../time.js";
 
@@ -52,9 +53,13 @@ export function Locks({ isStale }: { readonly isStale: boolean }) {
           {`Only ${maxListed.keysPerLease} keys of each lease are examined, so keys and locks may be missing.`}
         </p>
       )}
-      <Card title="Locks and elections" note="age counts from the holder's request" class="locks">
+      <Card
+        title="Locks and elections"
+        note="contenders hold or wait; age counts from the holder's request"
+        class="locks"
+      >
         <Table
-          columns={["Name", "Holder", ...ownerColumn, "Age", "Waiters", "Token", "Expires in"]}
+          columns={["Name", "Holder", ...ownerColumn, "Age", "Contenders", "Token", "Expires in"]}
           ifEmpty={isComplete ? "No locks are held." : "None of the leases shown holds a lock."}
           rows={held
             .sort((a, b) => b.waiting - a.waiting)
@@ -64,11 +69,16 @@ export function Locks({ isStale }: { readonly isStale: boolean }) {
                 <code>{name}</code>,
                 <>
                   {describeHolder(name, holder)}
+                  {holder.keyBase64 && (
+                    <a class="line" href={linkTo("keys", { key: holder.keyBase64 })}>
+                      Show the whole value
+                    </a>
+                  )}
                   <small class="line">lease {lease.id}</small>
                 </>,
                 ...getOwnerCell(lease),
                 `${holder.isOlder ? "≥ " : ""}${span(holder.ageMs)}`,
-                count(waiting),
+                count(waiting + 1),
                 count(holder.token),
                 formatTimeLeft(lease),
               ],

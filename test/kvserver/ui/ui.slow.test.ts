@@ -202,7 +202,7 @@ describe.skipIf(chromiumPath === null)("the admin UI", () => {
       expect.stringContaining("worker-2, PID 4711"),
       "import",
       "3 min 20 s",
-      "3",
+      "4",
     ]);
     await page.getByRole("cell", { name: "≥ 2 hours" }).waitFor();
     const watcher = page.getByRole("row", { name: "10.0.7.4:40112" });
