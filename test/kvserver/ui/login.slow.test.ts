@@ -48,7 +48,7 @@ describe.skipIf(chromiumPath === null)("a login to the admin UI", () => {
     await clerk.put("later", "");
     for (const page of context.pages()) {
       await page.getByRole("link", { name: "later" }).waitFor();
-      expect(await page.title()).not.toContain("⚠");
+      expect(await page.getByText("not respond").count()).toBe(0);
     }
     const token = link.split("#token=")[1]!;
     expect(requested.filter((it) => it.includes(token))).toEqual([]);
