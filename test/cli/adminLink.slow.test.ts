@@ -140,12 +140,8 @@ test.each(["127.0.0.1", "0.0.0.0"])(
 test("the dataDir of a node with a secret gives a link with its admin port", async () => {
   const [port = 0, adminPort = 0] = await freePorts(2);
   const [dataDir, secret] = [tempDir(), randomBytes(32).toString("hex")];
-  const node = await start({
-    dataDir,
-    address: `127.0.0.1:${port}`,
-    secret,
-    settings: { adminPort },
-  });
+  const address = `127.0.0.1:${port}`;
+  const node = await start({ dataDir, address, peers: [address], secret, settings: { adminPort } });
   await node.clerk.put("k", "v");
   const link = await outputOf(runInTerminal(admin, ["link", "-f", dataDir]));
   expect(link).toContain(`http://127.0.0.1:${adminPort}/#token=`);
