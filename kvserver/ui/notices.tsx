@@ -15,6 +15,17 @@ const staleCauses = {
   behind: "is behind the leader",
 };
 
+const loginCauses = {
+  rejected: {
+    secret: "It was created with a wrong secret, or for another cluster.",
+    node: "This node has no secret, so a link works only on the node that issued it, and only until that node restarts.",
+  },
+  ended: {
+    secret: "Rotating the cluster's secret ends every login.",
+    node: "A restart ends every login on a node that has no secret.",
+  },
+};
+
 export function describeStaleCause({ node, staleCause }: Overview): string {
   return `Node ${node} ${staleCauses[staleCause!]}`;
 }
@@ -85,24 +96,11 @@ function describeLoginProblem(
   isLoggedIn: boolean,
 ): [headline: string, cause?: string] {
   const rejected = "The login link was rejected.";
-  switch (problem.kind) {
-    case "expired":
-      return [isLoggedIn ? "The login link has expired." : "Your login has expired."];
-    case "incomplete":
+  if (!("signer" in problem)) {
+    if (problem.kind === "incomplete")
       return [rejected, "It is incomplete, or has extra characters."];
-    case "rejected":
-      return [
-        rejected,
-        problem.signer === "secret"
-          ? "It was created with a wrong secret, or for another cluster."
-          : "This node has no secret, so a link works only on the node that issued it, and only until that node restarts.",
-      ];
-    case "ended":
-      return [
-        "Your login has ended.",
-        problem.signer === "secret"
-          ? "Rotating the cluster's secret ends every login."
-          : "A restart ends every login on a node that has no secret.",
-      ];
+    return [isLoggedIn ? "The login link has expired." : "Your login has expired."];
   }
+  const headline = problem.kind === "ended" ? "Your login has ended." : rejected;
+  return [headline, loginCauses[problem.kind][problem.signer]];
 }
