@@ -74,7 +74,9 @@ describe.skipIf(chromiumPath === null)("everyday work with keys and locks", () =
     const { revision } = (await clerk.getEntry("newer"))!;
     await cluster.write({ operations: [{ kind: OperationKind.compact, number: revision }] });
     const page = await open(`keys?key=${base64("old")}`);
-    await page.getByText(`history reaches back to revision ${revision}`).waitFor();
+    expect(await page.getByText("does not exist").textContent()).toContain(
+      `The history reaches back to revision ${revision}`,
+    );
   });
 
   test("a search takes \\x41 for A, unless a key has that text", async () => {
@@ -108,7 +110,7 @@ describe.skipIf(chromiumPath === null)("everyday work with keys and locks", () =
     await getRow(page, "41,000 keys").getByText("counted at").waitFor();
     rest.keys = 39_000;
     await page.getByRole("button", { name: "Count again" }).click();
-    await getRow(page, "40,000 keys").getByText("counted at").waitFor();
+    expect(await getRow(page, "40,000 keys").textContent()).toContain("counted at");
   });
 
   test("/ scrolls the search field into view", async () => {
@@ -156,6 +158,6 @@ describe.skipIf(chromiumPath === null)("everyday work with keys and locks", () =
     await clerk.election("chief").campaign(`${"x".repeat(300)} the end`);
     const page = await open("locks");
     await page.getByRole("link", { name: "Show the whole value" }).click();
-    await page.locator("pre", { hasText: "the end" }).waitFor();
+    expect(await page.locator("pre").textContent()).toContain("the end");
   });
 });

@@ -10,6 +10,9 @@ import { createStateServer } from "./stateServer.js";
 const hourMs = 3_600_000;
 const nowMs = Date.parse("2030-03-01T12:00:00Z");
 
+const getCell = (page: Page, column: string) =>
+  page.locator(`td[data-column="${column}"]`).last().innerText();
+
 test.each([
   [-5, "0 s"],
   [59_999, "59 s"],
@@ -53,9 +56,6 @@ describe.skipIf(chromiumPath === null)("times in the admin UI", () => {
     return page;
   }
 
-  const getCell = (page: Page, column: string) =>
-    page.locator(`td[data-column="${column}"]`).last().innerText();
-
   test("the Jobs tab shows the exact time beside each relative one", async () => {
     const schedule = {
       namespace: "",
@@ -86,7 +86,7 @@ describe.skipIf(chromiumPath === null)("times in the admin UI", () => {
   test("a key shows its exact expiry", async () => {
     const query = new URLSearchParams({ key: Buffer.from("version").toString("base64url") });
     const view = { ...keyView(query), ttlMs: 47 * hourMs };
-    const page = await open(`#keys?${query}`, /api\/key\?/, view);
+    const page = await open(`#keys?${query.toString()}`, /api\/key\?/, view);
     expect(await page.locator(".facts dd").last().innerText()).toBe(
       "1 day 23 hours\n2030-03-03 12:00:00 GMT+1",
     );
