@@ -11,6 +11,7 @@ import { getDeployment, type NodeStatus } from "../proto/nodeStatus.js";
 import {
   confirm,
   exitCodes,
+  formatLocalCommand,
   parseInteger,
   type Command,
   type Terminal,
@@ -311,17 +312,22 @@ function describeStart(
   { certs, usesSecret, isInsecure }: ReturnType<typeof getSetup>,
 ): string {
   const isLocal = isLoopbackHost(parseAddress(addresses[0] ?? "")?.host ?? "");
-  const credentialFlags =
-    (usesSecret ? " --secret-file FILE" : "") +
-    (certs === undefined ? "" : " --certs CERTS") +
-    (isInsecure && !isLocal ? " --set plaintextPeers=true" : "");
+  const credentialFlags = [
+    ...(usesSecret ? ["--secret-file", "FILE"] : []),
+    ...(certs === undefined ? [] : ["--certs", "CERTS"]),
+    ...(isInsecure && !isLocal ? ["--set", "plaintextPeers=true"] : []),
+  ];
   const seeds = members
     .filter(({ reachable }) => reachable === true)
     .map((each) => each.addresses[0]);
-  const join = `npx mprpc-raft server --join ${seeds.join(",")} --listen ${addresses[0]}`;
+  const addressFlags = ["--join", seeds.join(","), "--listen", addresses[0] ?? "HOST:PORT"];
+  const join = formatLocalCommand({
+    words: ["server"],
+    flags: [...addressFlags, "--data-dir", "DIR", ...credentialFlags],
+  });
   return (
     `Node ${id} was added to the cluster. To start it, run on the new machine:\n` +
-    `  ${join} --data-dir DIR${credentialFlags}\n` +
+    `  ${join}\n` +
     `For an embedded node, start the application at ${addresses[0]} with an empty dataDir instead.\n` +
     (certs === undefined
       ? ""

@@ -7,6 +7,7 @@ import type { mprpc } from "../proto/index.js";
 import { withAccess, type AccessClient } from "./accessClient.js";
 import {
   exitCodes,
+  formatLocalCommand,
   readInput,
   UsageError,
   type Command,
@@ -179,5 +180,5 @@ async function findUser(access: AccessClient, name: string): Promise<mprpc.acces
 }
 
 function formatRevocation(name: string): string {
-  return `"npx mprpc-raft cert revoke DIR ${name}"`;
+  return `"${formatLocalCommand({ words: ["cert", "revoke"], operands: ["DIR", name] })}"`;
 }

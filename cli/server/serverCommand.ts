@@ -25,6 +25,7 @@ import { createClientTlsOptions } from "../../rpc/tls/tlsDirectory.js";
 import { waitForAdminLink } from "../adminLink.js";
 import {
   exitCodes,
+  formatLocalCommand,
   parseInteger,
   serverStopSignals,
   UsageError,
@@ -156,7 +157,9 @@ async function runAll(args: RunArguments, terminal: Terminal): Promise<number> {
   const script = resolvePackageFile("dist/kvserver/main.js");
   const { certs, secret, secretFile, configPath } = args;
   const root = certs === undefined ? undefined : path.join(certs, "root");
-  const client = root ? ` --certs ${root}` : secretFile ? ` --secret-file ${secretFile}` : "";
+  const client = root ? ["--certs", root] : secretFile ? ["--secret-file", secretFile] : [];
+  const formatHint = (...words: string[]): string =>
+    formatLocalCommand({ words }, ["-f", configPath, ...client]);
   return launch({
     nodes: configFile.nodes,
     dataDir: args.dataDir,
@@ -174,10 +177,10 @@ async function runAll(args: RunArguments, terminal: Terminal): Promise<number> {
     hints: [
       ...(root === undefined || existsSync(root)
         ? []
-        : [`npx mprpc-raft cert client ${certs} root`]),
-      `npx mprpc-raft kv put x 1 -f ${configPath}${client}`,
-      `npx mprpc-raft kv get x -f ${configPath}${client}`,
-      `npx mprpc-raft status -f ${configPath}${client}`,
+        : [formatLocalCommand({ words: ["cert", "client"], operands: [certs!, "root"] })]),
+      formatHint("kv", "put", "x", "1"),
+      formatHint("kv", "get", "x"),
+      formatHint("status"),
     ],
     print: (line) => void terminal.writeOut(`${line}\n`),
     printError: (line) => terminal.writeErr(`${line}\n`),
