@@ -465,7 +465,7 @@ test.skipIf(chromiumPath === null)(
     const record = { expression: html, nextMs: 1, lastRun: { status: html, error: html } };
     await clerk.put(`.mprpc/cron/${html}`, JSON.stringify(record));
     await page.reload();
-    await page.getByRole("cell", { name: "years late" }).waitFor();
+    await page.getByRole("cell", { name: /years.* late/ }).waitFor();
     const letters = page.getByRole("region", { name: "Dead letters" });
     await letters.locator("summary").click();
     expect(await letters.locator("pre").innerText()).toContain(`TypeError: ${html}\n    at `);
