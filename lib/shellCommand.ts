@@ -84,8 +84,7 @@ function quoteForPosix(word: string): string {
   if (!unprintable.test(word)) return `'${word.replaceAll("'", `'\\''`)}'`;
   // Only $'…' can express a final newline, but shells older than POSIX.1-2024 may lack it.
   const start = word.replace(/\n+$/, "");
-  const toOctal = (byte: number): string => `\\${byte.toString(8).padStart(3, "0")}`;
-  const format = escapeSymbols(encoder.encode(start), toOctal).replace(/^-/, "\\055");
+  const format = escapeSymbols(encoder.encode(start), toOctalEscape).replace(/^-/, "\\055");
   return `"$(printf '${format}')"${"$'\\n'".repeat(word.length - start.length)}`;
 }
 
@@ -105,4 +104,8 @@ function escapeSymbols(bytes: Uint8Array, escape: (byte: number) => string): str
 
 function toHex(byte: number): string {
   return byte.toString(16).padStart(2, "0");
+}
+
+function toOctalEscape(byte: number): string {
+  return `\\${byte.toString(8).padStart(3, "0")}`;
 }

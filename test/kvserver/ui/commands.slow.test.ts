@@ -9,6 +9,18 @@ import { paste } from "./paste.js";
 
 const viewport = { width: 320, height: 600 };
 
+async function copyByKeyboard(page: Page, letter: Locator): Promise<string> {
+  await letter.locator("summary").focus();
+  await press(page, "Enter");
+  await eventually("the command to be on screen", async () => {
+    const box = await letter.locator(".command").first().boundingBox();
+    return box !== null && box.y >= 0 && box.y + box.height <= viewport.height + 1;
+  });
+  await press(page, "Tab", "Enter");
+  await letter.getByText("Copied").waitFor();
+  return page.evaluate<string>("navigator.clipboard.readText()");
+}
+
 describe.skipIf(chromiumPath === null)("the commands of a dead letter", () => {
   let browser: Browser;
   beforeAll(async () => void (browser = await startBrowser()));
@@ -29,18 +41,6 @@ describe.skipIf(chromiumPath === null)("the commands of a dead letter", () => {
     await page.getByRole("link", { name: "Jobs" }).click();
     await page.locator("details").first().waitFor();
     return { page, warnings, queue };
-  }
-
-  async function copyByKeyboard(page: Page, letter: Locator): Promise<string> {
-    await letter.locator("summary").focus();
-    await press(page, "Enter");
-    await eventually("the command to be on screen", async () => {
-      const box = await letter.locator(".command").first().boundingBox();
-      return box !== null && box.y >= 0 && box.y + box.height <= viewport.height + 1;
-    });
-    await press(page, "Tab", "Enter");
-    await letter.getByText("Copied").waitFor();
-    return page.evaluate<string>("navigator.clipboard.readText()");
   }
 
   test.each([
