@@ -38,7 +38,7 @@ export function KeyDetails({ keyBase64, backLink }: KeyDetailsProps) {
         <>
           <p class="trouble">
             This key has {count(Math.floor((keyBase64.length * 3) / 4))} bytes, which is too long
-            for the URL of a request. Read its value with this command.
+            for the URL of a request. Read its value with this command, after replacing KEY.
           </p>
           <p>
             <Command words={["kv", "get"]} flags={["--"]} operands={["KEY"]} />

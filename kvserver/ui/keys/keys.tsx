@@ -61,7 +61,7 @@ function TooLong() {
       <Breadcrumbs segments={[]} />
       <p class="trouble">
         This list starts at a key that is too long for the URL of a request. Search for another
-        prefix, or list the keys with this command.
+        prefix, or list the keys with this command, after replacing PREFIX.
       </p>
       <p>
         <Command words={["kv", "list"]} flags={["--"]} operands={["PREFIX"]} />

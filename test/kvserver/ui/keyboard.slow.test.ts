@@ -62,10 +62,10 @@ describe.skipIf(chromiumPath === null)("the admin UI by keyboard", () => {
     await expectFocus(page, "mail-2");
     await press(page, "ArrowDown", "ArrowDown");
     await expectFocus(page, "sms-2");
-    // The arrow keys scroll a stack, instead of leaving it.
-    await press(page, "Enter", "Tab", "ArrowDown");
+    // The stack follows the copy button. The arrow keys scroll it, instead of leaving it.
+    await press(page, "Enter", "Tab", "Tab", "ArrowDown");
     await page.locator("pre:focus").waitFor();
-    await press(page, "Shift+Tab", "End");
+    await press(page, "Shift+Tab", "Shift+Tab", "End");
     await expectFocus(page, "sms-1");
   });
 
