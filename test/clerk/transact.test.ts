@@ -88,13 +88,14 @@ describe("on a real node", () => {
 
   it("sees an earlier write that settles between its reads, and runs once beside a later one", async () => {
     const writes = [app.put("filler", "x".repeat(1_000_000)), numbers.put("b", 1)];
-    const readB = async (tx: TransactionAttempt<number>, between: () => unknown) => {
-      await tx.get("a");
-      await between();
-      return tx.get("b");
-    };
-    expect(await numbers.transact((tx) => readB(tx, () => Promise.all(writes)))).toBe(1);
-    expect(await numbers.transact((tx) => readB(tx, () => numbers.put("b", 2)))).toBe(1);
+    const readB = (between: () => unknown) =>
+      numbers.transact(async (tx) => {
+        await tx.get("a");
+        await between();
+        return tx.get("b");
+      });
+    expect(await readB(() => Promise.all(writes))).toBe(1);
+    expect(await readB(() => numbers.put("b", 2))).toBe(1);
   });
 
   it("writes nothing if the function throws, and rejects with its error", async () => {
