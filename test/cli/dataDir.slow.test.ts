@@ -60,7 +60,7 @@ test("the lists name every command", () => {
 test("the commands find a running or stopped node by its dataDir", async () => {
   const options = (await planInstances(1))[0]!;
   const run = createRunner(options.dataDir, tempDir());
-  const node = await start(options);
+  const node = await start({ ...options, settings: { adminPort: -1 } });
   await node.ready();
   for (const line of whileRunning) expect.soft(await run(line)).toMatchObject({ line, err: "" });
   // The command reads the log before it asks for the leader.
