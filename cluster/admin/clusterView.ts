@@ -1,5 +1,5 @@
 import type { Logger } from "../../lib/logger.js";
-import { clearTimeout, performance, setTimeout } from "../../lib/timers.js";
+import { clearTimeout, performance, setTimeout, sleep } from "../../lib/timers.js";
 import { type LoadStatus, type NodeStatus, withDefaults } from "../../proto/nodeStatus.js";
 import type { StatusDetail } from "../accessPolicy.js";
 import type { LoadMeter } from "../status/loadMeter.js";
@@ -86,10 +86,17 @@ export class ClusterView {
     return () => void this.#listeners.delete(listener);
   }
 
-  /** Polls as often as for a subscriber during the next few seconds. */
-  keepLive(): void {
-    if (!this.#isWatched && !this.#polling) this.#scheduleTick(0);
+  /**
+   * Polls as often as for a subscriber during the next few seconds. If nobody was watching, the last poll may be seconds old, so
+   * it waits for the next one, but only briefly, because a peer may be silent.
+   */
+  async keepLive(): Promise<void> {
+    const wasWatched = this.#isWatched;
+    const polled = new AbortController();
+    const unsubscribe = this.subscribe(() => polled.abort());
     this.#liveUntilMs = performance.now() + keepLiveMs;
+    if (!wasWatched) await sleep(livePeriodMs, polled.signal, { ref: false });
+    unsubscribe();
   }
 
   stop(): void {

@@ -19,3 +19,13 @@ test("an overview does not miss a leader that its node knows, although a poll wa
   expect(next.findings.map((finding) => finding.id)).not.toContain("no-leader");
   await events.body!.cancel();
 });
+
+test("the first overview is not from a poll before its request, which may predate the election", async () => {
+  const cluster = await startProcesses(1, [], { admin: true });
+  await cluster.leader();
+  const askedMs = Date.now();
+  const response = await fetch(new URL("api/overview", cluster.adminUrl(0)));
+  const { nowMs, staleCause } = (await response.json()) as Overview;
+  expect(staleCause).toBeNull();
+  expect(nowMs).toBeGreaterThanOrEqual(askedMs);
+});
