@@ -203,6 +203,25 @@ describe("a Clerk that knows its cluster", () => {
     expect(await clerk.getMany(["first", "cursor", "last"])).toEqual(["1", undefined, "1"]);
   });
 
+  it("omits a lock holder's write from the batch whose connection reveals a restore", async () => {
+    const [port] = (await freePorts(1)) as [number];
+    const model = new StoreModel();
+    const old = await serve(port, { cluster_id: ours }, undefined, model);
+    const clerk = connect([port]);
+    const lock = await clerk.lock("import", { ttlMs: 600_000 });
+    await old.close();
+    // The first write is sent alone. Once it has failed, the other two form a batch.
+    const first = getFailure(clerk.put("first", "1", short));
+    const limits = { timeoutMs: Infinity };
+    const fenced = getFailure(clerk.transaction().holding(lock).put("cursor", "4").commit(limits));
+    const last = clerk.put("last", "1", limits);
+    await first;
+    await serve(port, { cluster_id: restored, generation: 1 }, undefined, model);
+    expect(await fenced).toMatchObject({ code: "LEASE_EXPIRED" });
+    await last;
+    expect(await clerk.getMany(["cursor", "last"])).toEqual([undefined, "1"]);
+  });
+
   it("follows no restore if the config file pins the ID", async () => {
     const [port] = (await freePorts(1)) as [number];
     await serve(port, { cluster_id: restored, generation: 2 });

@@ -1,11 +1,16 @@
 /** The processes that the command of `kv lock`, `elect` or `lease` has started. */
 
-import { readFileSync } from "node:fs";
+import { existsSync, readFileSync } from "node:fs";
+import path from "node:path";
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from "vitest";
 import type { Clerk } from "../../clerk/index.js";
+import { kvCommand } from "../../cli/kv.js";
+import { eventually } from "../support/eventually.js";
 import { InProcessCluster } from "../support/inProcessCluster.js";
 import { mprpcScript } from "../support/processCluster.js";
 import { Subprocess } from "../support/subprocess.js";
+import { tempDir } from "../support/tempDir.js";
+import { runInTerminal } from "../support/terminal.js";
 
 let cluster: InProcessCluster;
 let clerk: Clerk;
@@ -82,6 +87,23 @@ describe.runIf(process.platform === "linux")("a descendant of the command", () =
     running.child.kill("SIGHUP");
     expect(await running.exitCode).toBe(129);
     expect(isRunning(worker)).toBe(true);
+  });
+
+  // Mutants don't reach the built program that the other tests run.
+  it.each([
+    ["SIGTERM", 143, false],
+    ["SIGHUP", 129, true],
+  ] as const)("is handled alike within this process, after %s", async (signal, code, survives) => {
+    const file = path.join(tempDir(), "pid");
+    const script = 'exec >/dev/null 2>&1; sleep 200 & echo $! >"$0.new"; mv "$0.new" "$0"; wait';
+    const args = ["lock", signal, "-f", cluster.nodesFile, "--", "sh", "-c", script, file];
+    const result = runInTerminal(kvCommand({}), args);
+    await eventually("the descendant", () => existsSync(file));
+    const worker = Number(readFileSync(file, "utf8"));
+    onTestFinished(() => void (isRunning(worker) && process.kill(worker, "SIGKILL")));
+    process.emit(signal, signal);
+    expect(await result).toMatchObject({ code });
+    expect(isRunning(worker)).toBe(survives);
   });
 
   it("outlives a normal exit", async () => {
