@@ -98,7 +98,7 @@ describe.runIf(process.platform === "linux")("a descendant of the command", () =
     const script = 'exec >/dev/null 2>&1; sleep 200 & echo $! >"$0.new"; mv "$0.new" "$0"; wait';
     const args = ["lock", signal, "-f", cluster.nodesFile, "--", "sh", "-c", script, file];
     const result = runInTerminal(kvCommand({}), args);
-    await eventually("the descendant", () => existsSync(file));
+    await eventually("the descendant", async () => existsSync(file));
     const worker = Number(readFileSync(file, "utf8"));
     onTestFinished(() => void (isRunning(worker) && process.kill(worker, "SIGKILL")));
     process.emit(signal, signal);
