@@ -97,11 +97,13 @@ describe.runIf(process.platform === "linux")("a descendant of the command", () =
     const file = path.join(tempDir(), "pid");
     const script = 'exec >/dev/null 2>&1; sleep 200 & echo $! >"$0.new"; mv "$0.new" "$0"; wait';
     const args = ["lock", signal, "-f", cluster.nodesFile, "--", "sh", "-c", script, file];
+    // Other test files share this process, and may have left a handler that exits.
+    const others = new Set(process.listeners(signal));
     const result = runInTerminal(kvCommand({}), args);
     await eventually("the descendant", async () => existsSync(file));
     const worker = Number(readFileSync(file, "utf8"));
     onTestFinished(() => void (isRunning(worker) && process.kill(worker, "SIGKILL")));
-    process.emit(signal, signal);
+    for (const handler of process.listeners(signal)) if (!others.has(handler)) handler(signal);
     expect(await result).toMatchObject({ code });
     expect(isRunning(worker)).toBe(survives);
   });
