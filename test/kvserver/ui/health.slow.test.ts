@@ -81,7 +81,8 @@ describe.skipIf(chromiumPath === null)("the Health tab", () => {
     const meter = spy.mock.contexts[0] as LoadMeter;
     const clerk = cluster.clerk();
     await clerk.put("price", "100");
-    await clerk.lock("import");
+    // A holder reads its key at each renewal, so none may fall within the test.
+    await clerk.lock("import", { ttlMs: 3_600_000 });
     // A report spans two intervals.
     advance.call(meter);
     advance.call(meter);
