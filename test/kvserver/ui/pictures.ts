@@ -135,7 +135,7 @@ async function take(browser: Browser, incident: IncidentName, wanted: readonly S
       const input = await page.screenshot({ clip });
       await writeFile(
         `${directory}/${name}.png`,
-        execFileSync("pngquant", ["--nofs", "-"], { input }),
+        execFileSync("pngquant", ["--nofs", "--speed", "1", "64", "-"], { input }),
       );
       await page.context().close();
       console.log(`${directory}/${name}.png`);
