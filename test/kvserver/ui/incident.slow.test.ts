@@ -10,6 +10,7 @@ import { AccessMethods } from "../../../proto/index.js";
 import { getAdminLink } from "../../support/adminLink.js";
 import { eventually } from "../../support/eventually.js";
 import { startNodes, startProcesses } from "../../support/fixtures.js";
+import { steadyLeader } from "../../support/inProcessCluster.js";
 import { stallSnapshots } from "../../support/stallSnapshots.js";
 import { runInTerminal } from "../../support/terminal.js";
 import { chromiumPath, openPage, startBrowser } from "./browser.js";
@@ -71,7 +72,9 @@ describe.skipIf(chromiumPath === null)("the admin UI in an incident", () => {
   });
 
   test("a user who may read only some keys gets the links and the warning too", async () => {
-    const cluster = await startNodes(3, { adminPort: -1 });
+    // The leader must survive a busy machine, but the warning appears only after an election timeout.
+    const elections = { minElectionTimeoutMs: 4_000, maxElectionTimeoutMs: 5_000 };
+    const cluster = await startNodes(3, { ...elections, adminPort: -1 });
     for (const name of ["ada", "root"])
       await cluster.call(AccessMethods.Change, {
         set_user: { name, admin: name === "root" },
@@ -92,7 +95,7 @@ describe.skipIf(chromiumPath === null)("the admin UI in an incident", () => {
   });
 
   test("a leader that its followers can't connect to has current data", async () => {
-    const cluster = await startNodes(3, { adminPort: -1 });
+    const cluster = await startNodes(3, { ...steadyLeader, adminPort: -1 });
     const leader = await cluster.leader();
     const url = `http://127.0.0.1:${cluster.node(leader).adminPort}/`;
     const { page } = await openPage(browser, await getAdminLink(cluster.nodesFile, url));
