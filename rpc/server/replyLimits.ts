@@ -4,10 +4,11 @@
  */
 
 import { isUint8Array } from "node:util/types";
+import { decodeErrorInfo, encodeErrorInfo, errorInfoType } from "../errorInfo.js";
 import { checkEntryCount, noFields, type MetadataFields } from "../metadata.js";
 import { MprpcController } from "../mprpcController.js";
 import { rpcLimits } from "../options.js";
-import { noDetails, RpcError, RpcStatus, type CallStatus, type ErrorDetail } from "../status.js";
+import { getReason, RpcError, RpcStatus, type CallStatus, type ErrorDetail } from "../status.js";
 
 /** What each header costs in addition to its name and value (RFC 9113, section 6.5.2). */
 const bytesPerHeader = 32;
@@ -29,12 +30,20 @@ export function checkMetadata(fields: MetadataFields, maxHeaderBytes: number): M
 
 function findExcess(fields: MetadataFields, maxBytes: number): RpcError | null {
   const tooMany = checkEntryCount(fields);
-  if (tooMany !== null) return tooMany;
-  let bytes = transportBytes + (fields.length / 2) * bytesPerHeader;
-  for (const field of fields) bytes += field.length;
+  if (tooMany !== null) return replyTooLarge(tooMany.message);
+  const bytes = transportBytes + measureMetadata(fields);
   if (bytes <= maxBytes) return null;
-  const text = `the reply header is ${bytes} bytes; maxHeaderBytes is ${maxBytes}`;
+  return replyTooLarge(`the reply header is ${bytes} bytes; maxHeaderBytes is ${maxBytes}`);
+}
+
+function replyTooLarge(text: string): RpcError {
   return new RpcError(RpcStatus.RESOURCE_EXHAUSTED, text, { reason: "replyTooLarge" });
+}
+
+function measureMetadata(fields: MetadataFields): number {
+  let bytes = (fields.length / 2) * bytesPerHeader;
+  for (const field of fields) bytes += field.length;
+  return bytes;
 }
 
 function dropIfExcessive(fields: MetadataFields, maxBytes: number): MetadataFields {
@@ -51,7 +60,8 @@ export interface CallEnding extends Required<CallStatus> {
 
 /**
  * Fits a call's status and metadata into `maxHeaderBytes`. An error always keeps its status code. Its message is
- * truncated, then its details are dropped if they don't fit, and then its metadata.
+ * truncated. If all its details fit, they take precedence over its metadata. Otherwise, the leading ones fill the space
+ * that the metadata leaves.
  * @throws RpcError if the metadata of a successful call exceeds a limit, and TypeError for an invalid detail.
  */
 export function fitEnding(
@@ -65,13 +75,55 @@ export function fitEnding(
   const available = maxHeaderBytes - transportBytes;
   const { errorText, textBytes } = truncateText(controller.errorText(), available / 2);
   const detailBytes = measureDetails(controller.details, errorText);
-  const hasDetails = textBytes + detailBytes <= available;
+  const hasAllDetails = textBytes + detailBytes <= available;
   const metadata = fit(
     trailingMetadataFields,
-    maxHeaderBytes - textBytes - (hasDetails ? detailBytes : 0),
+    maxHeaderBytes - textBytes - (hasAllDetails ? detailBytes : 0),
   );
-  const details = hasDetails ? controller.details : noDetails;
+  const details = hasAllDetails
+    ? controller.details
+    : takeDetails(controller.details, errorText, available - textBytes - measureMetadata(metadata));
   return { status, errorText, details, headers, metadata };
+}
+
+/** Returns the leading details that fit. Clients branch on the reason, so it is sent even if its context is too large. */
+function takeDetails(
+  details: readonly ErrorDetail[],
+  errorText: string,
+  maxBytes: number,
+): readonly ErrorDetail[] {
+  const fits = (some: readonly ErrorDetail[]): boolean =>
+    measureDetails(some, errorText) <= maxBytes;
+  let count = 0;
+  while (count < details.length && fits(details.slice(0, count + 1))) count++;
+  const info = details[0]?.type === errorInfoType ? decodeErrorInfo(details[0].value) : undefined;
+  if (count > 0 || info === undefined) return details.slice(0, count);
+  const reason = { type: errorInfoType, value: encodeErrorInfo({ ...info, context: {} }) };
+  return fits([reason]) ? [reason] : [];
+}
+
+/** Returns the error to report to `onError` if `fitEnding` has left out a part of the handler's failure. */
+export function findOmission(
+  controller: MprpcController,
+  hasSentHeaders: boolean,
+  { details, headers, metadata }: CallEnding,
+): Error | null {
+  // A call that has failed because of its metadata is reported as such.
+  if (!controller.failed() || getReason(controller.cause) === "replyTooLarge") return null;
+  const all = controller.details;
+  const parts: string[] = [];
+  if (details.length > 0 && details[0] !== all[0]) parts.push("its context");
+  if (details.length < all.length)
+    parts.push(`${all.length - details.length} of its ${all.length} details`);
+  if (!hasSentHeaders && headers.length < controller.replyMetadataFields.length)
+    parts.push("its reply metadata");
+  if (metadata.length < controller.trailingMetadataFields.length)
+    parts.push("its trailing metadata");
+  if (parts.length === 0) return null;
+  const limits = `maxHeaderBytes and ${rpcLimits.maxHeaderEntries} entries`;
+  return new Error(
+    `an error was sent without ${parts.join(" and ")}, because a header is limited to ${limits}: attach less to it`,
+  );
 }
 
 /** Like `fitEnding`, for a request that is rejected without invoking a handler. */

@@ -6,7 +6,7 @@ import { takeReply } from "../stub.js";
 import type { IncomingRequests } from "./decodeRequest.js";
 import type { DeferredReply } from "./deferredReply.js";
 import type { RegisteredMethod } from "./methodTable.js";
-import { checkMetadata, fitEnding, type CallEnding } from "./replyLimits.js";
+import { checkMetadata, findOmission, fitEnding, type CallEnding } from "./replyLimits.js";
 import { unsendable } from "./serverErrors.js";
 
 export interface ServerCallOwner {
@@ -85,18 +85,23 @@ export class ServerCall {
     return headers;
   }
 
-  /** See `fitEnding`. If the handler's outcome can't be sent, fails the call and passes the reason to `reporter`. */
+  /** See `fitEnding`. If the handler's outcome can't be sent, fails the call. `reporter` learns of whatever is not sent. */
   getEnding(
     maxHeaderBytes: number,
     reporter: { report(call: ServerCall, error: unknown): void },
   ): CallEnding {
+    const { controller, hasSentHeaders } = this;
+    let ending: CallEnding;
     try {
-      return fitEnding(this.controller, this.hasSentHeaders, maxHeaderBytes);
+      ending = fitEnding(controller, hasSentHeaders, maxHeaderBytes);
     } catch (error) {
-      this.controller.setThrown(unsendable(error));
+      controller.setThrown(unsendable(error));
       reporter.report(this, error);
-      return fitEnding(this.controller, this.hasSentHeaders, maxHeaderBytes);
+      return fitEnding(controller, hasSentHeaders, maxHeaderBytes);
     }
+    const omission = findOmission(controller, hasSentHeaders, ending);
+    if (omission !== null) reporter.report(this, omission);
+    return ending;
   }
 
   /** True once the handler has called `done`. */

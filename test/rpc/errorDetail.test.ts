@@ -1,8 +1,17 @@
 import { expect, test } from "vitest";
 import { RpcHeaderCodec } from "../../proto/index.js";
-import { detail, findDetail, RpcError, RpcStatus, type ErrorDetail } from "../../rpc/index.js";
+import {
+  detail,
+  findDetail,
+  MprpcController,
+  RpcError,
+  RpcStatus,
+  type ErrorDetail,
+  type RpcErrorOptions,
+} from "../../rpc/index.js";
 import { bytes } from "../support/bytes.js";
 import { GetArgsCodec, GetReplyCodec } from "../support/kvServerRpc.js";
+import { rejectionOf } from "../support/rejection.js";
 import { collect, get, startFeed, texts, watch } from "./streamSupport.js";
 import { text } from "./support.js";
 
@@ -81,4 +90,87 @@ test("details that exceed the header limit are dropped; status and text are stil
     message: "sold out",
     details: [],
   });
+});
+
+async function receive(options: RpcErrorOptions, trailer = "") {
+  const { feed, errors, channel } = await startFeed();
+  feed.get = (_request, controller) => {
+    controller.trailingMetadata.set("k", trailer);
+    throw new RpcError(RpcStatus.INVALID_ARGUMENT, "invalid", options);
+  };
+  const controller = new MprpcController();
+  const error = await rejectionOf<RpcError>(get(channel, "k", controller));
+  expect(error).toMatchObject({ code: "INVALID_ARGUMENT", message: "invalid" });
+  return { error, errors, hasTrailer: controller.trailingMetadata.has("k") };
+}
+
+test("the values of a context arrive as their text or JSON", async () => {
+  const circular = Object.create(null);
+  circular.self = circular;
+  const { error, errors } = await receive({
+    reason: 1001 as never,
+    context: {
+      text: "tea",
+      left: 3,
+      ratio: NaN,
+      isFinal: false,
+      id: 2n ** 64n,
+      until: new Date(0),
+      none: null,
+      absent: undefined,
+      list: [1, "ü", { id: 7n }],
+      failure: Object.assign(new Error("no route"), { password: "secret" }),
+      circular,
+    },
+  });
+  expect(error.reason).toBe("1001");
+  expect(error.context).toEqual({
+    text: "tea",
+    left: "3",
+    ratio: "NaN",
+    isFinal: "false",
+    id: "18446744073709551616",
+    until: "1970-01-01T00:00:00.000Z",
+    none: "null",
+    list: '[1,"ü",{"id":"7"}]',
+    failure: "no route",
+    circular: "[object Object]",
+  });
+  expect(errors).toEqual([]);
+});
+
+test("a context arrives without a reason, and a null one is empty", async () => {
+  const { error } = await receive({ context: { left: "3" } });
+  expect([error.reason, error.context]).toEqual([undefined, { left: "3" }]);
+  expect((await receive({ reason: "r", context: null as never })).error.context).toEqual({});
+});
+
+test.each([
+  [200, 10],
+  [100, 1_000],
+])("of %i details of %i bytes, the leading ones arrive, and onError is told", async (n, size) => {
+  const details = Array.from({ length: n }, (_, i) => key(`${i}`.padEnd(size)));
+  const { error, errors, hasTrailer } = await receive(
+    { reason: "invalid", details },
+    "x".repeat(3_000),
+  );
+  const kept = error.details.slice(1);
+  expect(error.reason).toBe("invalid");
+  expect(kept.length).toBeGreaterThan(5);
+  expect(kept).toEqual(details.slice(0, kept.length));
+  expect(hasTrailer).toBe(true);
+  expect(errors).toHaveLength(1);
+  expect(String(errors[0])).toContain(`without ${n - kept.length} of its ${n + 1} details`);
+});
+
+test("a reason survives an oversized context, and onError is told", async () => {
+  const { error, errors } = await receive({ reason: "r", context: { rows: "x".repeat(70_000) } });
+  expect([error.reason, error.context]).toEqual(["r", {}]);
+  expect(String(errors[0])).toContain("without its context");
+});
+
+test("onError is told of the dropped metadata of a failed call", async () => {
+  const { errors, hasTrailer } = await receive({}, "x".repeat(70_000));
+  expect(hasTrailer).toBe(false);
+  expect(String(errors[0])).toContain("without its trailing metadata");
 });
