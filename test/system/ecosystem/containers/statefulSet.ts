@@ -8,6 +8,7 @@ import { Subprocess } from "../../../support/subprocess.js";
 import { tempDir } from "../../../support/tempDir.js";
 import { ControlPlane } from "./controlPlane.js";
 import type { ContainerHost } from "./host.js";
+import { findBlock } from "./images.js";
 import { Kubelet } from "./kubelet.js";
 
 /** An operator's view of a StatefulSet of three pods. Each fault checks that it has taken effect. */
@@ -72,7 +73,10 @@ export class StatefulSet {
   async roll(): Promise<void> {
     const old = [...this.#kubelet.containers.values()].slice(-3);
     const before = await this.getAddresses();
-    await this.kubectl(`rollout restart statefulset ${this.#name}`);
+    const step = findBlock("deploying.md", "rollout restart");
+    await this.shell(
+      step.replaceAll("mprpc statefulset mprpc", `${this.#namespace} statefulset ${this.#name}`),
+    );
     await this.kubectl(`rollout status statefulset ${this.#name}`);
     await this.waitUntilReady();
     expect(old.map(({ process }) => process.child.exitCode)).toEqual([0, 0, 0]);
