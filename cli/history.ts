@@ -10,13 +10,12 @@ import { parseQuantity, sizeUnits, timeUnits } from "./quantity.js";
 const description = `Changes the given limits of the cluster's history, and prints both. Watches and
 reads of past revisions need the history. A revision is compacted once it
 exceeds either limit. "npx mprpc-raft status" shows how far back the history
-reaches.
+reaches at least.
 
-Until either limit is set, the history reaches back up to one hour, but revisions
-older than five minutes are kept only up to 64MiB, or the data's size if that is
-more. The same size applies while the age is unlimited and --max-bytes has never
-been set. Setting only --max-bytes lowers the initial hour to five minutes, so
-set both limits to keep more.`;
+Until --max-age is set, the history reaches back up to one hour. Until either
+limit is set, revisions older than five minutes are kept only up to 64MiB, or the
+data's size if that is more. The same size applies while the age is unlimited and
+--max-bytes has never been set.`;
 
 const notes = `Requires administrator permissions.`;
 
@@ -65,7 +64,5 @@ function describePolicy({ maxAgeMs, maxBytes }: Retention, maxOldBytes: number):
   let text = `The history is retained ${age}, up to ${formatBytes(maxBytes)}.\n`;
   if (maxOldBytes > 0 && maxOldBytes < maxBytes)
     text += `Revisions older than five minutes are retained only up to ${formatBytes(maxOldBytes)}, until ${isInitial ? "a limit" : "--max-bytes"} is set.\n`;
-  if (isInitial)
-    text += "To keep more, set both limits: --max-bytes alone lowers the age to five minutes.\n";
   return text;
 }

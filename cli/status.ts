@@ -148,7 +148,7 @@ function formatHistory(nodes: readonly NodeStatus[]): string {
   const { maxHistoryMs, maxHistoryBytes, maxOldHistoryBytes } = leader;
   const of = maxOldHistoryBytes > 0 ? "of up to" : "of";
   const maxAge = maxHistoryMs > 0 ? ` ${of} ${formatDuration(maxHistoryMs)}` : "";
-  const age = `${formatDuration(leader.historyMs)}${maxAge}`;
+  const age = `at least ${formatDuration(leader.historyMs)}${maxAge}`;
   const size = `${formatBytes(leader.historyBytes)} of ${formatBytes(leader.historyLimitBytes)}`;
   const hasOldLimit = maxOldHistoryBytes > 0 && maxOldHistoryBytes < maxHistoryBytes;
   const oldSize = hasOldLimit ? ` (${formatBytes(maxOldHistoryBytes)} beyond 5 min)` : "";

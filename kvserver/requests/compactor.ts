@@ -37,7 +37,7 @@ const freedPerTick = 4 * keysPerStep;
  * Every node notes when it reached which revision. It counts the revisions in a snapshot as written when the snapshot
  * was taken, so a restart can delay their expiry, but never advance it.
  *
- * Until an administrator chooses either limit, the age limit is extended, which leaves time to undo a mistake. The
+ * Until an administrator chooses an age, the age limit is extended, which leaves time to undo a mistake. The
  * extension is never logged, so it can't be mistaken for a choice, and a leader of an older release ignores it.
  *
  * A node that serves etcd clients has no default age limit. Unless an administrator has chosen a limit, the leader logs
@@ -70,12 +70,13 @@ export class Compactor {
     };
   }
 
-  /** The size limit for the revisions that are older than `defaultHistoryMs`, or null if the age limit is fixed or a size is set. */
+  /** The size limit for the revisions that are older than `defaultHistoryMs`, or null if the age limit is fixed. */
   get maxOldBytes(): number | null {
     const { retention, dataBytes } = this.#config.state.machine;
     const { maxAgeMs, maxBytes } = this.policy;
     const isOpenEnded = this.#isExtended || maxAgeMs === unlimitedHistoryMs;
-    if (!isOpenEnded || retention.maxBytes > 0) return null;
+    if (!isOpenEnded) return null;
+    if (retention.maxBytes > 0) return maxBytes;
     return Math.min(Math.max(minOldHistoryBytes, dataBytes), maxBytes);
   }
 
@@ -148,7 +149,7 @@ export class Compactor {
   /** The extension yields once the store's address space is nearly full, where history would keep writes rejected. */
   get #isExtended(): boolean {
     const { retention, data } = this.#config.state.machine;
-    return retention.maxAgeMs === 0 && retention.maxBytes === 0 && !data.isNearlyFull;
+    return retention.maxAgeMs === 0 && !data.isNearlyFull;
   }
 
   get #mustLiftAgeLimit(): boolean {
@@ -192,9 +193,10 @@ export class Compactor {
 
   /** Returns the revision to compact at so that the old revisions fit into `maxOldBytes`, or 0. */
   #findExcess(): number {
-    const { data } = this.#config.state.machine;
+    const { data, retention } = this.#config.state.machine;
     const { maxOldBytes } = this;
-    if (maxOldBytes === null || data.historyBytes <= maxOldBytes) return 0;
+    if (retention.maxBytes > 0 || maxOldBytes === null || data.historyBytes <= maxOldBytes)
+      return 0;
     const recentSinceMs = this.#nowMs - defaultHistoryMs;
     const lastOld = this.#times.marks.findLast(({ timeMs }) => timeMs <= recentSinceMs);
     return lastOld === undefined ? 0 : data.findFloor(lastOld.revision, maxOldBytes);

@@ -23,7 +23,9 @@ export function getStoreMetrics(server: FrontEndParts): MetricFamily[] {
       "History size above which the oldest revisions are compacted.",
       [status.historyLimitBytes],
     ),
-    gauge("mprpc_history_seconds", "How far back the history reaches.", [status.historyMs / 1000]),
+    gauge("mprpc_history_seconds", "A lower bound on how far back the history reaches.", [
+      status.historyMs / 1000,
+    ]),
     gauge(
       "mprpc_history_limit_seconds",
       "Age above which revisions are compacted; 0 if unlimited.",
