@@ -80,6 +80,11 @@ export function isReserved(key: Uint8Array): boolean {
   return startsWith(key, reservedRange.key);
 }
 
+/** Whether a listing of `prefix` includes `key`. */
+export function isListed(key: Uint8Array, prefix: Uint8Array): boolean {
+  return startsWith(key, prefix) && (!isReserved(key) || isReserved(prefix));
+}
+
 /** Returns the prefix of the jobs, schedules and locks that belong to `prefix`. */
 export function toReserved(prefix: Uint8Array): Buffer {
   return Buffer.concat([reservedRange.key, prefix]);

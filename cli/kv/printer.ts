@@ -5,7 +5,7 @@ import { printableJson } from "../../lib/escape.js";
 import { formatWords } from "../../lib/shellCommand.js";
 import type { Terminal } from "../commandLine.js";
 import { getColumnWidth } from "../table.js";
-import { displayBytes, encodeBytes, type Notation } from "./notation.js";
+import { displayBytes, formatKeyCount, encodeBytes, type Notation } from "./notation.js";
 
 /** The value is undefined in keys-only listings. */
 type FoundEntry = KeyValue<Buffer | undefined>;
@@ -13,8 +13,10 @@ type FoundEntry = KeyValue<Buffer | undefined>;
 /** The keys that one revision has deleted. */
 export interface Deletion {
   readonly revision: number;
-  count: number;
+  readonly count: number;
   readonly firstKey: Buffer;
+  /** Number of keys that the revision deleted outside the prefix. Absent without a prefix, or if the user can't see them. */
+  readonly outsideCount?: number;
 }
 
 /** Rows are printed in batches of this size, with column widths computed per batch. */
@@ -77,9 +79,10 @@ export class Printer {
     await this.#table(rows);
   }
 
-  async deletion({ revision, count, firstKey }: Deletion): Promise<void> {
+  async deletion({ revision, count, firstKey, outsideCount }: Deletion): Promise<void> {
     const rows = this.#widths.length === 0 ? [["revision", "deleted", "first key"]] : [];
-    rows.push([String(revision), String(count), displayBytes(firstKey, this.#notation)]);
+    const note = outsideCount ? `(and ${formatKeyCount(outsideCount)} outside the prefix)` : "";
+    rows.push([String(revision), String(count), displayBytes(firstKey, this.#notation), note]);
     await this.#table(rows);
   }
 

@@ -1,6 +1,6 @@
 /** Tests `kv export`, `kv import` and the undoing of a delete against real nodes. */
 
-import { readdir, readFile, stat, writeFile } from "node:fs/promises";
+import { readdir, readFile, stat, symlink, writeFile } from "node:fs/promises";
 import path from "node:path";
 import { Readable } from "node:stream";
 import { afterAll, beforeAll, beforeEach, describe, expect, it, onTestFinished, vi } from "vitest";
@@ -78,6 +78,15 @@ async function startOwn(settings = {}): Promise<[Clerk, Partial<TestTerminal>]> 
   onTestFinished(() => own.close());
   return [own.clerk(), { env: { KV_NODES: own.nodesFile } }];
 }
+
+it("txn accepts a byte order mark, and put keeps one", async () => {
+  const text = '\ufeff{"do":[["add","runs",1]]}';
+  expect(await kv(["txn"], text)).toMatchObject({ code: 0 });
+  expect(await kv(["txn", await toFile(text)])).toMatchObject({ code: 0 });
+  expect(await clerk.get("runs")).toBe("2");
+  await kv(["put", "file", "-"], text);
+  expect(await clerk.withCodec(bytes).get("file")).toEqual(Buffer.from(text));
+});
 
 describe("export", () => {
   it.each(["the store", "a backup"])("moves a tenant from %s to another prefix", async (source) => {
@@ -231,6 +240,14 @@ describe("export", () => {
     const { code, err } = await kv(["export", "--output", file]);
     expect([code, err]).toEqual([1, expect.stringContaining("already exists")]);
     expect([await readdir(directory), await readFile(file, "utf8")]).toEqual([["out"], "theirs"]);
+  });
+
+  it("says how to write to standard output if the file is a link to it", async () => {
+    const file = path.join(tempDir(), "stdout");
+    await symlink("/dev/stdout", file);
+    const { code, err } = await kv(["export", "--output", file]);
+    expect([code, err]).toEqual([1, expect.stringContaining("omit --output")]);
+    expect(err).not.toContain("import");
   });
 
   it("reads a backup of 0.1.0, whose keys keep their deadlines", async () => {
@@ -449,6 +466,84 @@ describe("import", () => {
 });
 
 describe("undoing a delete", () => {
+  const pasteUndo = (advice: string, revision: number) =>
+    shell(advice.slice(advice.indexOf("\n  npx")).replaceAll("REVISION", `${revision}`)).result();
+
+  /** Returns the revision that deletes a tenant under `name`, its index key and a job, and writes a counter. */
+  async function deleteTenant(name: string): Promise<number> {
+    const keys = [`${name}/a`, `${name}/b`, "email/ada", `.mprpc/${name}/job`];
+    for (const key of keys) await clerk.put(key, key);
+    await clerk.put(`${name}/earlier`, "1");
+    await clerk.delete(`${name}/earlier`);
+    await clerk.put(`${name}/kept`, "1");
+    const transaction = clerk.transaction().put("tenants", "0");
+    for (const key of keys) transaction.delete(key);
+    return (await transaction.commit()).revision;
+  }
+
+  it.each([
+    ["prefixed", ["prefixed/"]],
+    ["scoped", ["--namespace", "scoped/"]],
+  ])("restores all keys of a transaction that was found %s", async (name, args) => {
+    const revision = await deleteTenant(name);
+    const { out, err } = await kv(["deletes", ...args]);
+    expect(out).toMatch(
+      new RegExp(`^${revision} +2 .*a +\\(and 1 key outside the prefix\\)$`, "m"),
+    );
+    const json = parseLines((await kv(["deletes", ...args, "--json"])).out);
+    expect(json).toMatchObject([{ outsideCount: 0 }, { revision, count: 2, outsideCount: 1 }]);
+    const undone = await pasteUndo(err, revision);
+    expect(undone.out).toContain("3 created, 0 overwritten, 0 unchanged");
+    expect(undone.err).toContain("Skipped 1 key of jobs");
+    expect(undone.err).toMatch(/also wrote 1 key.*: "tenants"/);
+    const keys = [`${name}/a`, `${name}/b`, "email/ada"];
+    expect(await clerk.getMany(keys)).toEqual(keys);
+  });
+
+  it("says what a namespace leaves out of a revision's deletes", async () => {
+    const revision = await deleteTenant("part");
+    const { out, err } = await kv([
+      "export",
+      "--deleted-by",
+      `${revision}`,
+      "--namespace",
+      "part/",
+    ]);
+    expect(parseLines(out).flatMap(({ key }) => key ?? [])).toEqual(["a", "b"]);
+    expect(err).toContain("also deleted 1 key outside the prefix");
+  });
+
+  it("exports a large delete, and makes no expiring key permanent", async () => {
+    await kv(["import"], manyLines(2_500));
+    await clerk.put("many/expiring", "1", { ttlMs: hourMs });
+    await clerk.put("many/leased", "1", { lease: await clerk.lease({ ttlMs: hourMs }) });
+    const { revision } = await clerk.deleteRange({ prefix: "many/" });
+    const { out, err } = await kv(["export", "--deleted-by", `${revision}`]);
+    expect(out).toBe((await kv(["export", "--revision", `${revision - 1}`])).out);
+    expect(err).toMatch(/^Exported 2501 keys.*with a lease.*deadline of 1 key/s);
+  });
+
+  it("exports no revision that has deleted nothing, or that the history lacks", async () => {
+    const [own, terminal] = await startOwn();
+    const { revision } = await own.put("large", "v".repeat(MiB));
+    await own.delete("large");
+    const directory = tempDir();
+    const fail = async (at: number, ...more: string[]): Promise<string> => {
+      const args = ["--deleted-by", `${at}`, "--output", path.join(directory, "out"), ...more];
+      const { code, err } = await kv(["export", ...args], "", terminal);
+      expect([code > 0, await readdir(directory)]).toEqual([true, []]);
+      return err;
+    };
+    expect(await fail(revision)).toContain(`revision ${revision} deleted no keys`);
+    expect(await fail(revision + 2)).toContain("does not exist yet");
+    expect(await fail(0)).toContain("--deleted-by");
+    expect(await fail(revision + 1, "--revision", "1")).toContain("mutually exclusive");
+    expect(await fail(revision + 1, "--backup", "file")).toContain("mutually exclusive");
+    await own.setRetention({ maxBytes: KiB });
+    for (const key of ["a", "b"]) await own.put(key, "1");
+    expect(await fail(revision + 1)).toMatch(/has been compacted.*--backup/);
+  });
+
   it.each([
     [["user:"], "user:"],
     [["--", "-it's $(a) `b` *\n\x1b\\ü"], "-it's $(a) `b` *\n\x1b\\ü"],
@@ -478,7 +573,14 @@ describe("undoing a delete", () => {
     await ada.put("t/7/a", "1");
     const terminal = { env: { KV_NODES: secured.nodesFile, KV_CERTS: secured.certs("ada") } };
     const { err } = await kv(["del", "t/7/", "--prefix"], "", terminal);
-    expect((await kv(["deletes", "t/7/"], "", terminal)).out).toContain("t/7/a");
+    const listed = await kv(["deletes", "--namespace", "t/7/", "--json"], "", terminal);
+    const [deletion] = parseLines(listed.out);
+    expect(deletion).toEqual({ revision: expect.any(Number), count: 1, firstKey: "a" });
+    expect(listed.err).toContain("may not read all keys");
+    const undone = await pasteUndo(listed.err, deletion!["revision"] as number);
+    expect(undone.out).toContain("1 created");
+    expect(undone.err).toContain("may not read all keys");
+    await ada.delete("t/7/a");
     expect(await shell(err.slice(err.indexOf("\n"))).exitCode).toBe(0);
     expect(await ada.get("t/7/a")).toBe("1");
     for (const name of ["import", "export"])
@@ -526,8 +628,9 @@ describe("undoing a delete", () => {
     await run("npx mprpc-raft backup store.backup");
     await clerk.put("tenant/7/late", "1");
     await clerk.deleteRange({ prefix: "tenant/7/" });
-    const revision = Number(/^\d+/m.exec(await run(/(?<=\$ ).*/.exec(find)![0]))![0]);
-    await run(fromHistory.replace(/--revision \d+/, `--revision ${revision - 1}`));
+    const listed = await run(/(?<=\$ ).*/.exec(find)![0]);
+    const revision = Number(listed.match(/^\d+/gm)!.at(-1));
+    await run(fromHistory.replace(/--deleted-by \d+/, `--deleted-by ${revision}`));
     expect((await clerk.deleteRange({ prefix: "tenant/7/" })).count).toBe(2);
     await run(fromBackup);
     expect(await clerk.getMany(["tenant/7/early", "tenant/7/late"])).toEqual(["1", undefined]);

@@ -84,6 +84,22 @@ export const commandLineMutants: readonly Mutant[] = [
     to: "copyFile(temporary, file)",
   },
   {
+    name: "export does not sync its copy",
+    breaks: "without hard links, a power loss empties a finished export",
+    layer,
+    file: "cli/kv/newFile.ts",
+    from: "await syncWithDirectory(file);",
+    to: "",
+  },
+  {
+    name: "the undo searches only its prefix",
+    breaks: "the keys that a transaction deleted elsewhere stay deleted, unreported",
+    layer,
+    file: "cli/kv/undo.ts",
+    from: "return noBytes;",
+    to: "return prefix;",
+  },
+  {
     name: "export lists without a revision",
     breaks: "an export mixes revisions",
     layer,
