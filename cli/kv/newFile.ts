@@ -45,7 +45,11 @@ export async function writeNewFile<T>(
 
 async function syncWithDirectory(file: string): Promise<void> {
   const handle = await open(file, "r+");
-  await handle.sync().finally(() => handle.close());
+  try {
+    await handle.sync();
+  } finally {
+    await handle.close();
+  }
   await platform.syncDirectory(path.dirname(file)).catch((error: unknown) => {
     // The user may lack permission to read the directory, and some file systems can't sync one.
     if (!["EACCES", "EPERM", "EINVAL"].includes(getErrorCode(error))) throw error;

@@ -465,22 +465,22 @@ describe("import", () => {
   });
 });
 
+const pasteUndo = (advice: string, revision: number) =>
+  shell(advice.slice(advice.indexOf("\n  npx")).replaceAll("REVISION", `${revision}`)).result();
+
+/** Returns the revision that deletes a tenant under `name`, its index key and a job, and writes a counter. */
+async function deleteTenant(name: string): Promise<number> {
+  const keys = [`${name}/a`, `${name}/b`, "email/ada", `.mprpc/${name}/job`];
+  for (const key of keys) await clerk.put(key, key);
+  await clerk.put(`${name}/earlier`, "1");
+  await clerk.delete(`${name}/earlier`);
+  await clerk.put(`${name}/kept`, "1");
+  const transaction = clerk.transaction().put("tenants", "0");
+  for (const key of keys) transaction.delete(key);
+  return (await transaction.commit()).revision;
+}
+
 describe("undoing a delete", () => {
-  const pasteUndo = (advice: string, revision: number) =>
-    shell(advice.slice(advice.indexOf("\n  npx")).replaceAll("REVISION", `${revision}`)).result();
-
-  /** Returns the revision that deletes a tenant under `name`, its index key and a job, and writes a counter. */
-  async function deleteTenant(name: string): Promise<number> {
-    const keys = [`${name}/a`, `${name}/b`, "email/ada", `.mprpc/${name}/job`];
-    for (const key of keys) await clerk.put(key, key);
-    await clerk.put(`${name}/earlier`, "1");
-    await clerk.delete(`${name}/earlier`);
-    await clerk.put(`${name}/kept`, "1");
-    const transaction = clerk.transaction().put("tenants", "0");
-    for (const key of keys) transaction.delete(key);
-    return (await transaction.commit()).revision;
-  }
-
   it.each([
     ["prefixed", ["prefixed/"]],
     ["scoped", ["--namespace", "scoped/"]],

@@ -142,12 +142,12 @@ export const dataMutants: readonly Mutant[] = [
     to: "this.#nowMs;",
   },
   {
-    name: "history extended despite a chosen size",
-    breaks: "deleted values stay readable for an hour although an administrator has set a limit",
+    name: "a chosen size shortens the history",
+    breaks: "asking for more history cuts the hour to five minutes",
     layer,
     file: "kvserver/requests/compactor.ts",
-    from: " && retention.maxBytes === 0 && ",
-    to: " && ",
+    from: "retention.maxAgeMs === 0 && !data",
+    to: "retention.maxAgeMs === 0 && retention.maxBytes === 0 && !data",
   },
   {
     name: "extended history unbounded",
@@ -162,8 +162,8 @@ export const dataMutants: readonly Mutant[] = [
     breaks: "old revisions are compacted below the size limit that an administrator has set",
     layer,
     file: "kvserver/requests/compactor.ts",
-    from: " || retention.maxBytes > 0) return null;",
-    to: ") return null;",
+    from: "if (retention.maxBytes > 0) return maxBytes;",
+    to: "",
   },
   {
     name: "compacted value in a watch",
