@@ -1,4 +1,4 @@
-/** Bugs in the codecs that `mprpc-raft gen` writes. */
+/** Bugs in the codecs that `mprpc-raft gen` writes, and in the Clerk's JSON codec. */
 
 import type { Mutant } from "./mutant.js";
 
@@ -87,5 +87,45 @@ export const codecMutants: readonly Mutant[] = [
     file: "rpc/gen/messages.ts",
     from: 'pushAll(dts, declare(object, int64, "export declare "));',
     to: 'dts.push(...declare(object, int64, "export declare "));',
+  },
+  {
+    name: "an update overlooks a sort by a stripped field",
+    breaks: "two items swap their unknown fields",
+    layer: "clerk",
+    file: "clerk/values/objectPairs.ts",
+    from: " || whenWhole.has(items)",
+    to: "",
+  },
+  {
+    name: "an update overlooks a renamed object",
+    breaks: "a record's entry loses its unknown fields",
+    layer: "clerk",
+    file: "clerk/values/objectPairs.ts",
+    from: "if (unknown.size === missing.length) return pairing;",
+    to: "if (true) return pairing;",
+  },
+  {
+    name: "an update trusts the paths of a schema's issues",
+    breaks: "an unknown field is taken for a known one, and dropped",
+    layer: "clerk",
+    file: "clerk/values/knownFields.ts",
+    from: "if (isConfirmed)",
+    to: "if (true)",
+  },
+  {
+    name: "an update writes objects that the schema moved while reading",
+    breaks: "sorted items lose their unknown fields",
+    layer: "clerk",
+    file: "clerk/values/unknownFields.ts",
+    from: 'own === "moved" ? rejectMoved() : own',
+    to: 'own === "moved" ? [] : own',
+  },
+  {
+    name: "an update restores a field that the schema reads",
+    breaks: "the old name of a field undoes the update",
+    layer: "clerk",
+    file: "clerk/values/unknownFields.ts",
+    from: "if (readsTheSame()) return",
+    to: "if (true) return",
   },
 ];

@@ -1,0 +1,35 @@
+/** Navigates and changes the results of `JSON.parse`. */
+
+/** An object or an array. */
+export type Fields = Record<string, unknown>;
+export type Field = readonly [name: string, value: unknown];
+export type Path = readonly string[];
+
+export function isObject(value: unknown): value is Fields {
+  return typeof value === "object" && value !== null;
+}
+
+export function copyJson(value: unknown): unknown {
+  return JSON.parse(JSON.stringify(value));
+}
+
+/** Returns the objects in `json`, at any depth, without the arrays. */
+export function listObjects(json: unknown): Fields[] {
+  if (!isObject(json)) return [];
+  const inner = Object.values(json).flatMap(listObjects);
+  return Array.isArray(json) ? inner : [json, ...inner];
+}
+
+export function getAt(root: unknown, path: Path): Fields {
+  return path.reduce((holder, name) => holder[name] as Fields, root as Fields);
+}
+
+/** Defines the field, because an assignment would not create one that is named `__proto__`. */
+export function setAt(root: unknown, path: Path, value: unknown): void {
+  const flags = { enumerable: true, writable: true, configurable: true };
+  Object.defineProperty(getAt(root, path.slice(0, -1)), path.at(-1)!, { value, ...flags });
+}
+
+export function deleteAt(root: unknown, path: Path): void {
+  delete getAt(root, path.slice(0, -1))[path.at(-1)!];
+}

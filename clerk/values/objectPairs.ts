@@ -1,0 +1,105 @@
+/**
+ * Pairs the objects of a schema's input with those of its output. Only objects in the same place are paired, and only
+ * where the schema can't have moved them. Both values are in JSON form.
+ */
+
+import {
+  copyJson,
+  type Field,
+  type Fields,
+  getAt,
+  isObject,
+  type Path,
+  setAt,
+} from "./jsonTree.js";
+import { classifyFields, type Probe } from "./knownFields.js";
+
+/** What the input and the output have at `path`. */
+export interface Pair<Value = Fields> {
+  readonly input: Value;
+  readonly output: Value;
+  readonly path: Path;
+}
+
+interface Pairing {
+  readonly paired: Pair[];
+  /** The outermost places in which the schema may have moved objects. */
+  readonly unpaired: Pair<unknown>[];
+}
+
+export function pairObjects(input: unknown, output: unknown, probe: Probe): Pairing {
+  const moved: Set<unknown> = findReordered(input, output, probe);
+  const pairing = pairByPlace(input, output, moved);
+  // If the schema knows an object that its output lacks, it has renamed that field or that key of a record.
+  const missing = pairing.paired.flatMap((pair) =>
+    listStripped(pair).flatMap(([name, value]) => (isObject(value) ? [[...pair.path, name]] : [])),
+  );
+  const { unknown } = classifyFields(input, missing, probe);
+  if (unknown.size === missing.length) return pairing;
+  for (const path of missing) if (!unknown.has(path)) moved.add(getAt(output, path.slice(0, -1)));
+  return pairByPlace(input, output, moved);
+}
+
+export function listStripped({ input, output }: Pair): Field[] {
+  return Object.entries(input).filter(([name]) => !Object.hasOwn(output, name));
+}
+
+/** @param moved the arrays and objects of `output` whose contents can't be paired. */
+function pairByPlace(input: unknown, output: unknown, moved: ReadonlySet<unknown>): Pairing {
+  const pairing: Pairing = { paired: [], unpaired: [] };
+  const visit = (from: unknown, to: unknown, path: Path): void => {
+    if (!isObject(from)) return;
+    if (!hasShapeOf(from, to) || moved.has(to)) {
+      pairing.unpaired.push({ input: from, output: to, path });
+      return;
+    }
+    if (!Array.isArray(from)) pairing.paired.push({ input: from, output: to, path });
+    for (const name of Object.keys(from))
+      if (isObject(from[name]) && Object.hasOwn(to, name))
+        visit(from[name], to[name], [...path, name]);
+  };
+  visit(input, output, []);
+  return pairing;
+}
+
+/** Returns the arrays of `output` that the schema may have sorted or renumbered, and not only changed item by item. */
+function findReordered(input: unknown, output: unknown, probe: Probe): Set<unknown[]> {
+  const changed = findChangedArrays(input, output);
+  if (changed.size === 0) return changed;
+  const findUnstable = (candidate: unknown): Set<unknown[]> => {
+    const { value, issues } = probe(candidate);
+    return issues ? changed : findChangedArrays(value, output);
+  };
+  // A schema that sorts or renumbers the items undoes their reversal.
+  for (const items of changed) items.reverse();
+  const whenReversed = findUnstable(copyJson(output));
+  for (const items of changed) items.reverse();
+  // A schema that sorts by a field that it strips moves the items again if they get each other's fields.
+  const whole = copyJson(output);
+  for (const pair of pairByPlace(input, output, new Set()).paired)
+    for (const [name, value] of listStripped(pair)) setAt(whole, [...pair.path, name], value);
+  const whenWhole = findUnstable(copyJson(whole));
+  return new Set([...changed].filter((items) => whenReversed.has(items) || whenWhole.has(items)));
+}
+
+/** Returns the arrays of objects in `output` that differ from those in `input` by more than stripped fields. */
+function findChangedArrays(input: unknown, output: unknown): Set<unknown[]> {
+  const changed = new Set<unknown[]>();
+  const isUnchanged = (from: unknown, to: unknown): boolean => {
+    if (!isObject(to)) return from === to;
+    const source = hasShapeOf(to, from) ? from : undefined;
+    // Visit every field, because each may hold a changed array.
+    const fields = Object.keys(to).map((name) => isUnchanged(source?.[name], to[name]));
+    if (source && fields.every(Boolean)) return true;
+    if (Array.isArray(to) && to.flat(Infinity).some(isObject)) changed.add(to);
+    return false;
+  };
+  isUnchanged(input, output);
+  return changed;
+}
+
+/** Whether both are objects, or arrays of one length. */
+function hasShapeOf(value: Fields, other: unknown): other is Fields {
+  if (Array.isArray(other)) return Array.isArray(value) && value.length === other.length;
+  return isObject(other) && !Array.isArray(value);
+}
