@@ -21,6 +21,16 @@ beforeAll(async () => {
 });
 afterAll(() => cluster.close());
 
+/** Writes its process ID to the file `$0`. */
+const reportAndSleep = 'echo $$ >"$0.new"; mv "$0.new" "$0"; exec sleep 200';
+
+async function waitForPid(file: string): Promise<number> {
+  await eventually("the process", async () => existsSync(file));
+  const pid = Number(readFileSync(file, "utf8"));
+  onTestFinished(() => void (isRunning(pid) && process.kill(pid, "SIGKILL")));
+  return pid;
+}
+
 function isRunning(pid: number): boolean {
   try {
     return !/^State:\s+Z/m.test(readFileSync(`/proc/${pid}/status`, "utf8"));
@@ -44,6 +54,7 @@ async function startScript(line: string, script: string, onSigterm = "process.ex
   const running = new Subprocess([mprpcScript, "kv", ...line.split(" "), "--", "sh", "-c", text], {
     env: { ...process.env, KV_NODES: cluster.nodesFile, NODE: process.execPath, PROGRAM: program },
     stdio: ["pipe", "pipe", "pipe"],
+    detached: true,
   });
   await running.prints("works");
   const worker = parseInt(running.out);
@@ -95,14 +106,12 @@ describe.runIf(process.platform === "linux")("a descendant of the command", () =
     ["SIGHUP", 129, true],
   ] as const)("is handled alike within this process, after %s", async (signal, code, survives) => {
     const file = path.join(tempDir(), "pid");
-    const script = 'exec >/dev/null 2>&1; sleep 200 & echo $! >"$0.new"; mv "$0.new" "$0"; wait';
+    const script = `exec >/dev/null 2>&1; env -i sh -c '${reportAndSleep}' "$0" & wait`;
     const args = ["lock", signal, "-f", cluster.nodesFile, "--", "sh", "-c", script, file];
     // Other test files share this process, and may have left a handler that exits.
     const others = new Set(process.listeners(signal));
     const result = runInTerminal(kvCommand({}), args);
-    await eventually("the descendant", async () => existsSync(file));
-    const worker = Number(readFileSync(file, "utf8"));
-    onTestFinished(() => void (isRunning(worker) && process.kill(worker, "SIGKILL")));
+    const worker = await waitForPid(file);
     for (const handler of process.listeners(signal)) if (!others.has(handler)) handler(signal);
     expect(await result).toMatchObject({ code });
     expect(isRunning(worker)).toBe(survives);
@@ -113,5 +122,60 @@ describe.runIf(process.platform === "linux")("a descendant of the command", () =
     running.child.stdin!.end("\n");
     expect(await running.exitCode).toBe(0);
     expect(isRunning(worker)).toBe(true);
+  });
+});
+
+describe.runIf(process.platform === "linux")("an orphan of the command", () => {
+  const cleanUp = "setTimeout(process.exit, 300)";
+
+  it.each(["lock h", "lock ü", "elect i me", "lease"])(
+    "of %s has ended after SIGTERM to the process group",
+    async (line) => {
+      const { running, worker } = await startScript(`${line} --ttl 3600000`, "work; wait", cleanUp);
+      process.kill(-running.child.pid!, "SIGTERM");
+      expect(await running.exitCode).toBe(143);
+      expect(isRunning(worker)).toBe(false);
+    },
+  );
+
+  it("of an inner lock has ended when the outer lock is released", async () => {
+    const inner = `${process.execPath} ${mprpcScript} kv lock k --ttl 3600000`;
+    const line = `lock j --ttl 3600000 -- ${inner}`;
+    const { running, worker } = await startScript(line, "work; wait", cleanUp);
+    process.kill(-running.child.pid!, "SIGTERM");
+    expect(await clerk.withLock("j", async () => isRunning(worker))).toBe(false);
+  });
+
+  /** Holds a lock in this process, for a command that leaves an orphan. `start` is the program that runs the orphan. */
+  async function startOrphan(start: string) {
+    const [orphanFile, commandFile] = [path.join(tempDir(), "pid"), path.join(tempDir(), "pid")];
+    const script = `exec >/dev/null 2>&1; (${start} sh -c "$2" "$1" &); ${reportAndSleep}`;
+    const command = ["sh", "-c", script, commandFile, orphanFile, reportAndSleep];
+    const lock = ["lock", "l", "--permits", "2", "-f", cluster.nodesFile];
+    const result = runInTerminal(kvCommand({}), [...lock, "--", ...command]);
+    const [orphan, pid] = [await waitForPid(orphanFile), await waitForPid(commandFile)];
+    const terminate = async (): Promise<void> => {
+      process.kill(pid, "SIGTERM");
+      expect(await result).toMatchObject({ code: 143 });
+    };
+    return { orphan, terminate };
+  }
+
+  it.each([
+    ["ends if it has the lock's variables", "", false],
+    ["ends in another process group", "timeout 200", false],
+    ["is spared if it is a daemon", "setsid", true],
+    ["is spared without the variables, like the rest of a pipeline", "env -u KV_LOCK", true],
+  ])("%s", async (_, start, survives) => {
+    const { orphan, terminate } = await startOrphan(start);
+    await terminate();
+    expect(isRunning(orphan)).toBe(survives);
+  });
+
+  it("is spared by another holder of the same semaphore", async () => {
+    const [first, second] = [await startOrphan(""), await startOrphan("")];
+    await first.terminate();
+    expect([isRunning(first.orphan), isRunning(second.orphan)]).toEqual([false, true]);
+    await second.terminate();
   });
 });

@@ -9,6 +9,22 @@ const layer = "members";
 /** Operational features: membership changes, replica consistency checks and backups. */
 export const operatorMutants: readonly Mutant[] = [
   {
+    name: "orphans of a lock's command survive",
+    breaks: "after a signal to the process group, a script's child works under the next holder",
+    layer: "commandLine",
+    file: "cli/kv/runCommand.ts",
+    from: "descendants.includeOrphans(variables);",
+    to: ";",
+  },
+  {
+    name: "a lock ends the daemons of its command",
+    breaks: "a process that has left the session is ended with the command",
+    layer: "commandLine",
+    file: "cli/kv/descendants.ts",
+    from: "session === ownSession && this.#isMarked(pid)",
+    to: "this.#isMarked(pid)",
+  },
+  {
     name: "member removed without a majority",
     breaks:
       "an operator can remove a node although too few of the others are reachable for a quorum",
