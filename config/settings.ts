@@ -1,6 +1,7 @@
 /** Reads settings from the config file, the environment and the command line. */
 
 import { ConfigError } from "../lib/configError.js";
+import { describeQuotedPath } from "../lib/files/links.js";
 import {
   describeInvalid,
   type Option,
@@ -78,6 +79,8 @@ export class SettingsSchema<T extends Tables> {
         `${problem} ("npx mprpc-raft docs reference/settings" lists all settings)`,
       );
     }
+    const quoted = /(Dir|File)$/.test(key) ? describeQuotedPath(value) : undefined;
+    if (quoted !== undefined) throw new ConfigError(source, line, `${key}: ${quoted}`);
     const parsed = parseAs(typeof option.default, value);
     if (option.isValid(parsed)) return parsed;
     throw new ConfigError(source, line, describeInvalid(key, option, JSON.stringify(value)));

@@ -10,7 +10,7 @@ import {
 } from "../lib/address.js";
 import { ConfigError } from "../lib/configError.js";
 import { formatNonObject, formatValue, getErrorCode } from "../lib/errors.js";
-import { resolveDataLinks, resolveLinks } from "../lib/files/links.js";
+import { describeQuotedPath, resolveDataLinks, resolveLinks } from "../lib/files/links.js";
 import { systemError } from "../lib/files/storageError.js";
 import type { Logger } from "../lib/logger.js";
 import { checkOptionNames, type OptionNames } from "../lib/optionNames.js";
@@ -216,10 +216,13 @@ function resolveDurablePath(option: string, directory: unknown): string {
 }
 
 function resolvePath(option: string, directory: unknown): string {
-  if (typeof directory === "string" && directory !== "") return path.resolve(directory);
-  throw new ConfigError(
-    option,
-    0,
-    `expected the path of a directory, not ${formatValue(directory)}`,
-  );
+  if (typeof directory !== "string" || directory === "")
+    throw new ConfigError(
+      option,
+      0,
+      `expected the path of a directory, not ${formatValue(directory)}`,
+    );
+  const problem = describeQuotedPath(directory);
+  if (problem !== undefined) throw new ConfigError(option, 0, problem);
+  return path.resolve(directory);
 }

@@ -54,6 +54,23 @@ describe("settings", () => {
     expect(environmentName("minElectionTimeoutMs")).toBe("KV_MIN_ELECTION_TIMEOUT_MS");
   });
 
+  test.each(["backupDir", "etcdCertFile", "etcdKeyFile", "etcdTrustedCaFile"])(
+    "reject a %s that starts with a quote",
+    (key) => {
+      const problem = `${key}: the path "/srv/x" starts with a quote: write it without quotes`;
+      expect(() => readSettings(list(`${key}="/srv/x"`))).toThrow(`nodes.conf:3: ${problem}`);
+      expect(() => readSettings(list(), { [environmentName(key)]: '"/srv/x"' })).toThrow(problem);
+      expect(() => readSettings(list(), {}, new Map([[key, "'x'"]]))).toThrow(
+        "starts with a quote",
+      );
+    },
+  );
+
+  test("accept a quote elsewhere", () => {
+    const { node } = readSettings(list(`backupDir=./"bob's"`, `clusterName="a"`));
+    expect(node).toEqual({ backupDir: `./"bob's"`, clusterName: '"a"' });
+  });
+
   test("accept their defaults and are documented", () => {
     const all = {
       ...rpcDefaults,

@@ -49,6 +49,7 @@ test("the settings reference is up to date", async () => {
 
 A setting is a \`key=value\` line in the config file. An environment variable overrides the file, and \`--set key=value\`
 overrides both. The variable for \`maxDataBytes\` is \`${environmentName("maxDataBytes")}\`, and the others follow that pattern.
+Write values without quotes: a path that starts with one is rejected.
 An embedded node takes only its \`settings\` option. The [API reference](api.md#storesettings) gives the valid ranges.
 
 ## The ten to know first

@@ -1,4 +1,4 @@
-import { mkdirSync, readdirSync } from "node:fs";
+import { mkdirSync, readdirSync, realpathSync, writeFileSync } from "node:fs";
 import { expect, test } from "vitest";
 import { RateLimitStore } from "../../clerk/adapters/expressRateLimit.js";
 import { ClerkStore } from "../../clerk/adapters/expressSession.js";
@@ -7,6 +7,8 @@ import type { Transaction } from "../../clerk/index.js";
 import { Queue } from "../../clerk/recipes/queue/queue.js";
 import { commands } from "../../cli/commands.js";
 import { Metadata, MprpcController } from "../../rpc/index.js";
+import { mprpcScript } from "../support/processCluster.js";
+import { Subprocess } from "../support/subprocess.js";
 import { tempDir } from "../support/tempDir.js";
 import { runInTerminal } from "../support/terminal.js";
 import { start } from "./instances.js";
@@ -92,6 +94,24 @@ test.each(["~", "$HOME", "file:."])(
     await start({ dataDir: `${dataDir}/~other` });
   },
 );
+
+test("a path that starts with a quote is rejected, and the error says where its data is", async () => {
+  const [cwd, quoted] = [tempDir(), '"/srv/data"'];
+  const dataDir = tempDir();
+  for (const options of [
+    { dataDir: quoted },
+    { dataDir, certs: quoted, address: "127.0.0.1:1", peers: ["127.0.0.1:1"] },
+    { dataDir, settings: { backupDir: quoted } },
+  ])
+    await expect(start(options)).rejects.toThrow(/starts with a quote: write it without quotes$/);
+  mkdirSync(`${cwd}/${quoted}`, { recursive: true });
+  writeFileSync(`${cwd}/nodes.conf`, "node0ip=127.0.0.1\nnode0port=1\n");
+  const env = { ...process.env, KV_DATA_DIR: quoted };
+  const server = new Subprocess([mprpcScript, "server", "-f", "nodes.conf"], { cwd, env });
+  expect((await server.result()).err).toContain(
+    `move the contents of ${realpathSync(cwd)}/${quoted} there`,
+  );
+});
 
 test.each(["missing.backup", "."])("restore names the mistyped file %j", async (file) => {
   const err = await runCommand("restore", file, "--peers", "none", "--data-dir", tempDir());
