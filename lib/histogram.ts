@@ -48,6 +48,10 @@ export class HistogramWindow {
     this.#last = this.#histogram.buckets.slice();
   }
 
+  get count(): number {
+    return this.#histogram.count - this.#before.reduce((sum, count) => sum + count, 0);
+  }
+
   /** Returns the latency at the given quantile (0 to 1), or 0 if the window is empty. */
   quantileMs(quantile: number): number {
     const counts = this.#histogram.buckets.map((count, bucket) => count - this.#before[bucket]!);

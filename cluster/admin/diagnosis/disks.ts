@@ -2,17 +2,16 @@ import { formatBytes } from "../../../lib/bytes.js";
 import type { NodeStatusReply } from "../../../proto/nodeStatus.js";
 import type { Finding } from "../apiTypes.js";
 
-/**
- * A disk is reported as slow if its median fsync latency exceeds `slowSyncMs` and is more than `slowSyncFactor` times
- * that of its peers.
- */
-const slowSyncMs = 20;
-const slowSyncFactor = 5;
+/** A disk is slow above this median fsync latency, whatever its peers have. A spinning disk stays well below it. */
+const slowSyncMs = 100;
+/** It is also slow above this latency, if that is more than `outlierFactor` times that of its peers. */
+const minOutlierSyncMs = 20;
+const outlierFactor = 5;
 
 export function diskFindings(reports: readonly NodeStatusReply[]): Finding[] {
   return reports.flatMap((report) => [
     ...(report.status.diskIsLow ? [describeFullDisk(report, reports)] : []),
-    ...slowDiskFindings(report, reports),
+    ...(isSlow(report, reports) ? [describeSlowDisk(report, reports)] : []),
   ]);
 }
 
@@ -32,29 +31,43 @@ function describeFullDisk(
   };
 }
 
-function slowDiskFindings(
-  { id, status }: NodeStatusReply,
-  reports: readonly NodeStatusReply[],
-): Finding[] {
-  const others = reports.filter((report) => report.id !== id);
-  // Ignore nodes that report 0, which means that they have no recent fsync samples.
-  const othersMs = others
-    .map((report) => report.status.load?.syncP50Ms ?? 0)
+function isSlow(report: NodeStatusReply, reports: readonly NodeStatusReply[]): boolean {
+  const outlierMs = Math.max(minOutlierSyncMs, outlierFactor * getPeerSyncMs(report, reports));
+  return getSyncMs(report) > Math.min(slowSyncMs, outlierMs);
+}
+
+/** Returns 0 if the node has no recent fsync samples. */
+function getSyncMs({ status }: NodeStatusReply): number {
+  return status.load?.syncP50Ms ?? 0;
+}
+
+/** Returns the median of the other nodes that have samples, or 0. */
+function getPeerSyncMs({ id }: NodeStatusReply, reports: readonly NodeStatusReply[]): number {
+  const othersMs = reports
+    .filter((report) => report.id !== id)
+    .map(getSyncMs)
     .filter((ms) => ms > 0)
     .sort((a, b) => a - b);
-  const usualMs = othersMs[Math.floor(othersMs.length / 2)] ?? 0;
-  const syncMs = status.load?.syncP50Ms ?? 0;
-  if (syncMs <= Math.max(slowSyncMs, slowSyncFactor * usualMs)) return [];
-  const usual = usualMs > 0 ? `, compared with ${usualMs.toFixed(1)} ms on other nodes` : "";
-  const isLeader = status.role === "leader" && others.length > 0;
-  return [
-    {
-      id: "disk-slow",
-      severity: "warning",
-      node: id,
-      what: `The disk of node ${id} is slow`,
-      why: `its median fsync latency is ${syncMs.toFixed(1)} ms${usual}. ${others.length > 1 ? "Write latency is unaffected as long as the other nodes form a quorum" : "This increases the latency of every write"}`,
-      remedy: `On node ${id}, check for write-heavy processes (iostat -x 1, iotop) and disk errors (dmesg, smartctl)${isLeader ? `. Node ${id} is the leader: restart it to move leadership to a node with a faster disk` : ""}`,
-    },
-  ];
+  return othersMs[Math.floor(othersMs.length / 2)] ?? 0;
+}
+
+function describeSlowDisk(report: NodeStatusReply, reports: readonly NodeStatusReply[]): Finding {
+  const { id, status } = report;
+  const peerMs = getPeerSyncMs(report, reports);
+  const usual = peerMs > 0 ? `, compared with ${peerMs.toFixed(1)} ms on other nodes` : "";
+  const fastVoters = reports.filter((it) => status.voters.includes(it.id) && !isSlow(it, reports));
+  const hasFastQuorum = fastVoters.length > status.voters.length / 2;
+  const check = `On node ${id}, check for write-heavy processes (iostat -x 1, iotop) and disk errors (dmesg, smartctl)`;
+  let remedy = check;
+  if (!hasFastQuorum) remedy = `${check}. If there are none, use a faster disk`;
+  else if (status.role === "leader")
+    remedy = `${check}. Node ${id} is the leader: restart it to move leadership to a node with a faster disk`;
+  return {
+    id: "disk-slow",
+    severity: "warning",
+    node: id,
+    what: `The disk of node ${id} is slow`,
+    why: `its median fsync latency is ${getSyncMs(report).toFixed(1)} ms${usual}. ${hasFastQuorum ? "Write latency is unaffected as long as the other nodes form a quorum" : "This increases the latency of every write"}`,
+    remedy,
+  };
 }
