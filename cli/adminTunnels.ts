@@ -35,7 +35,8 @@ export async function addTunnels(links: readonly NodeLink[]): Promise<LocalLink[
   });
 }
 
-async function needsTunnel({ host, url }: NodeLink): Promise<boolean> {
+/** Whether the port listens only on the loopback interface of another machine. */
+export async function needsTunnel({ host, url }: NodeLink): Promise<boolean> {
   if (!isLoopbackHost(getHost(url)) || isLoopbackHost(host)) return false;
   // SSH may know a name that DNS does not.
   const found = await resolveHost(host).catch(() => []);
@@ -47,6 +48,6 @@ export function getHost({ hostname }: URL): string {
   return hostname.replaceAll(/[[\]]/g, "");
 }
 
-function getPort({ port }: URL): number {
+export function getPort({ port }: URL): number {
   return Number(port || 80);
 }

@@ -146,6 +146,33 @@ test("the dataDir of a node with a secret gives a link with its admin port", asy
   const link = await outputOf(runInTerminal(admin, ["link", "-f", dataDir]));
   expect(link).toContain(`http://127.0.0.1:${adminPort}/#token=`);
   expect(await getStatus(new URL("api/keys", link).href, link)).toBe(200);
+  const scrape = await outputOf(runInTerminal(admin, ["prometheus", "-f", dataDir]));
+  expect(scrape).toContain(`targets: ["127.0.0.1:${adminPort}"]`);
+});
+
+test.each(["127.0.0.1", "0.0.0.0"])(
+  "the scrape configuration has each node's admin port on %s",
+  async (adminHost) => {
+    const secret = randomBytes(32).toString("hex");
+    const cluster = await startNodes(3, { adminPort: -1, adminHost }, { secret });
+    const env = { KV_SECRET: secret, KV_NODES: cluster.nodesFile };
+    const targets = [0, 1].map((id) => `127.0.0.1:${cluster.node(id).adminPort}`);
+    await cluster.node(2).stop();
+    const { code, out, err } = await runInTerminal(admin, ["prometheus"], { env });
+    expect([code, JSON.parse(/targets: (.*)/.exec(out)![1]!)]).toEqual([0, targets]);
+    expect(err).toMatch(/^mprpc-raft: no target for node 2: .*\n$/);
+    const headers = { authorization: `Bearer ${/credentials: (.*)/.exec(out)![1]}` };
+    const url = `${/scheme: (.*)/.exec(out)![1]}://${targets[0]}/metrics`;
+    expect(await (await fetch(url, { headers })).text()).toContain("mprpc_term");
+  },
+);
+
+test("no scrape configuration is printed for a closed admin port", async () => {
+  const secret = randomBytes(32).toString("hex");
+  const cluster = await startNodes(1, { adminPort: 0 }, { secret });
+  const env = { KV_SECRET: secret, KV_NODES: cluster.nodesFile };
+  const result = await runInTerminal(admin, ["prometheus"], { env });
+  expect(result).toMatchObject({ code: 1, out: "", err: expect.stringContaining("set adminPort") });
 });
 
 test("an embedded node needs a link, whatever secret the environment has", async () => {
