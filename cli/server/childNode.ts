@@ -1,5 +1,6 @@
 import { spawn, type ChildProcess } from "node:child_process";
 import { closeSync, openSync, writeSync } from "node:fs";
+import { systemError } from "../../lib/files/storageError.js";
 import { platform } from "../../lib/platform.js";
 import { exitCodes } from "../commandLine.js";
 
@@ -33,7 +34,11 @@ export class ChildNode {
   constructor(id: number, script: readonly string[], logFile: string) {
     this.id = id;
     this.logFile = logFile;
-    this.#log = openSync(logFile, "a");
+    try {
+      this.#log = openSync(logFile, "a");
+    } catch (error) {
+      throw systemError(error, "open", logFile);
+    }
     this.#child = spawn(process.execPath, script, {
       detached: true,
       // On Windows, a detached process would otherwise open its own console window.

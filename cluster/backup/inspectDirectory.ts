@@ -175,6 +175,8 @@ async function lock(fs: StorageFs, directory: string): Promise<() => Promise<voi
   } catch (error) {
     if (!(error instanceof StorageError) || error.code === "WRONG_USER") throw error;
     const { code, explanation, cause } = error;
+    // This error has its own advice.
+    if (getErrorCode(cause) === "EROFS") throw error;
     const file = error.file ?? directory;
     const advice =
       code === "LOCKED"
