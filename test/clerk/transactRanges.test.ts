@@ -32,9 +32,36 @@ const ofNames = ["insert first", "insert last", "delete first", "delete last"];
 const all = Object.keys(changes).slice(0, -1);
 const at = (end: string) => all.filter((name) => name.endsWith(end));
 
+async function take(entries: AsyncIterable<unknown>, count: number): Promise<void> {
+  for await (const _ of entries) if (--count === 0) break;
+}
+
 test.each<[string, Read, string[]]>([
   ["list", (tx) => tx.list(range).toArray(), all],
-  ["a loop that ends early", (tx) => tx.list(range).next(), all],
+  ["a loop that ends early", (tx) => take(tx.list(range), 1), at("first")],
+  [
+    "a reverse loop that ends early",
+    (tx) => take(tx.list(range, { reverse: true }), 2),
+    at("last"),
+  ],
+  ["a loop that ends at the last entry", (tx) => take(tx.list(range), 3), all.toSpliced(1, 1)],
+  ["a loop that sees the end", (tx) => take(tx.list(range), 4), all],
+  [
+    "two ranges",
+    (tx) => Promise.all([tx.count({ to: "r/c" }), tx.count({ from: "r/c", to: "s" })]),
+    ofNames,
+  ],
+  ["a list that is never read", async (tx) => void tx.list(range), []],
+  [
+    "a loop within a count",
+    async (tx) => [await tx.count(range), await take(tx.list(range), 1)],
+    all.toSpliced(3, 1),
+  ],
+  [
+    "a list after the deletion of the first entry",
+    (tx) => tx.deleteRange({ from: "r/", to: "r/c" }).list(range, { after: "r/b" }).toArray(),
+    at("last"),
+  ],
   ["a limit that is not reached", (tx) => tx.list(range, { limit: 4 }).toArray(), all],
   ["a limit", (tx) => tx.list(range, { limit: 2 }).toArray(), at("first")],
   ["a reverse limit", (tx) => tx.list(range, { limit: 2, reverse: true }).toArray(), at("last")],

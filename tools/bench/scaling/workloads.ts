@@ -3,7 +3,7 @@ import { writeFile } from "node:fs/promises";
 import path from "node:path";
 import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
-import type { Namespace } from "mprpc-raft/clerk";
+import type { Namespace, TransactionAttempt } from "mprpc-raft/clerk";
 import { liveMap, Queue, UnrecoverableError } from "mprpc-raft/recipes";
 import { z } from "zod";
 import { listKeys, putAll, runCommand, type Server } from "./server.js";
@@ -123,6 +123,16 @@ export const workloads: readonly Workload[] = [
       return () => server.measureCpuMs(transact);
     },
   },
+  repeatInTransact("steps of a running total", 400, async (tx) =>
+    tx.put("sum", `${Number((await tx.get("sum")) ?? 0) + 1}`),
+  ),
+  repeatInTransact("additions that are read", 400, (tx) => tx.add("sum", 1).get("sum")),
+  repeatInTransact("ranges deleted", 400, (tx, key) =>
+    tx.deleteRange({ prefix: `${key}/` }).put(key, "v"),
+  ),
+  repeatInTransact("steps that list one key and delete it", 200, async (tx) => {
+    for (const { key } of await tx.list(undefined, { limit: 1 }).toArray()) tx.delete(key);
+  }),
   {
     name: "`enqueueIn` with IDs, by jobs in one transaction",
     size: 150,
@@ -231,3 +241,25 @@ export const workloads: readonly Workload[] = [
     },
   },
 ];
+
+/** One `transact` that takes a step for each stored key. */
+function repeatInTransact(
+  steps: string,
+  size: number,
+  step: (tx: TransactionAttempt, key: string) => unknown,
+): Workload {
+  return {
+    name: `\`transact\`, by ${steps}`,
+    size,
+    async prepare({ server, view, keys }) {
+      const transact = () =>
+        view.transact(async (tx) => {
+          for (const key of keys) await step(tx, key);
+        });
+      return async () => {
+        await putAll(view, keys);
+        return server.measureCpuMs(transact);
+      };
+    },
+  };
+}
