@@ -161,29 +161,29 @@ function predict(stored: Item, step: Step, edit: Step): Item {
 describe.each(Object.entries(libraries))("%s", (library, createSchema) => {
   const plain = createSchema(noStep);
 
-  test("a schema with defaults keeps every field, and refuses no edit", () => {
+  test("a schema with defaults keeps every field, and rejects no edit", () => {
     for (const { stored, edit, label } of generateCases([1, 0.3]))
-      expect(rewrite(plain, stored, edit), label).toEqual(predict(stored, noStep, edit));
+      expect([label, rewrite(plain, stored, edit)]).toEqual([label, predict(stored, noStep, edit)]);
   });
 
   test.each(Object.entries(steps))(
     "a schema that %s keeps every field, or gives advice that does",
     (_name, step) => {
       const schema = createSchema(step);
-      let refusals = 0;
+      let rejections = 0;
       for (const { stored, edit, label } of generateCases([1, 0.3, 0.05])) {
         let after: unknown;
         try {
           after = rewrite(schema, stored, edit);
         } catch (error) {
-          expect(String(error), label).toContain(advice);
-          refusals++;
+          if (!String(error).includes(advice)) throw error;
+          rejections++;
           after = rewrite(plain, stored, (items) => step(edit(step(items))));
         }
-        expect(after, label).toEqual(predict(stored, step, edit));
+        expect([label, after]).toEqual([label, predict(stored, step, edit)]);
       }
-      expect(refusals).toBeGreaterThan(0);
-      expect(refusals).toBeLessThan(runsPerSchema);
+      expect(rejections).toBeGreaterThan(0);
+      expect(rejections).toBeLessThan(runsPerSchema);
     },
   );
 
@@ -193,12 +193,15 @@ describe.each(Object.entries(libraries))("%s", (library, createSchema) => {
       if (library === "zod, preprocess" && name === "filters") continue;
       const schema = createSchema(step);
       for (const { stored, edit, label } of generateCases([0]))
-        expect(rewrite(schema, stored, edit), label).toEqual(predict(stored, step, edit));
+        expect([label, rewrite(schema, stored, edit)]).toEqual([
+          label,
+          predict(stored, step, edit),
+        ]);
     }
   });
 });
 
-test.each(["update", "transact"])("%s refuses an unsorted write, and its advice works", (method) =>
+test.each(["update", "transact"])("%s rejects an unsorted write, and its advice works", (method) =>
   withStore(async ({ clerk }) => {
     const members = z.array(z.object({ n: z.number() }));
     const [sort, stored] = [steps["sorts"]!, [{ n: 2, role: "admin" }]];
@@ -208,8 +211,8 @@ test.each(["update", "transact"])("%s refuses an unsorted write, and its advice 
       return teams.transact(async (tx) => void tx.put("a", change((await tx.get("a"))!)));
     };
     await clerk.json("team/").put("a", stored);
-    const refused = write(members.transform(sort), (old) => [...old, { n: 1 }]);
-    await expect(refused).rejects.toMatchObject({
+    const failure = write(members.transform(sort), (old) => [...old, { n: 1 }]);
+    await expect(failure).rejects.toMatchObject({
       code: "INVALID_ARGUMENT",
       message: expect.stringContaining(advice),
     });
