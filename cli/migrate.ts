@@ -78,7 +78,7 @@ async function copy(
   if (values.from === undefined)
     throw new UsageError("missing required option --from CPP_FILE (C++ cluster config file)");
   const list = await (keyFile === "-" ? readInput(terminal, maxKeyListBytes) : readFile(keyFile));
-  const lines = new Set(list.toString().split(/\r?\n/));
+  const lines = new Set(new TextDecoder().decode(list).split(/\r?\n/));
   lines.delete("");
   if (lines.size === 0)
     throw new UsageError(`no keys found in ${keyFile}: expected one key per line`);

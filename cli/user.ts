@@ -147,7 +147,7 @@ async function newPassword(terminal: Terminal): Promise<string> {
   const typed = await terminal.promptSecret("New password: ");
   if (typed === null) {
     const input = await readInput(terminal, maxPasswordBytes);
-    return input.toString("utf8").replace(/\r?\n$/, "");
+    return new TextDecoder().decode(input).replace(/\r?\n$/, "");
   }
   if (typed === (await terminal.promptSecret("Confirm password: "))) return typed;
   throw new Error("passwords do not match; nothing was changed");

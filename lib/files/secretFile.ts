@@ -43,7 +43,7 @@ export async function readSecretFile(path: string, maxBytes: number): Promise<st
       );
     }
     if (size > maxBytes) throw new Error(`${path} is larger than ${maxBytes} bytes`);
-    return await handle.readFile("utf8");
+    return new TextDecoder().decode(await handle.readFile());
   } finally {
     await handle.close();
   }

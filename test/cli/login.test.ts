@@ -52,6 +52,11 @@ describe("command-line credentials", () => {
     expect(access.logins).toEqual(["alice"]);
   });
 
+  it("may follow a byte order mark", async () => {
+    writeLogin("\ufeffuser=alice\r\npassword=secret\r\n");
+    expect(await put(["--certs", directory, "--login", loginFile], {})).toMatchObject({ code: 0 });
+  });
+
   it("are rejected if other users can read the file", async () => {
     writeLogin("user=alice\npassword=secret\n", 0o644);
     const { code, err } = await put(["--certs", directory, "--login", loginFile], {});

@@ -24,7 +24,7 @@ function copy(keys: string, ...flags: string[]): Promise<CommandResult> {
 it("copies each listed key once, including empty values and binary data", async () => {
   const pairs = { "with space": "a", empty: "", "line\nbreak": "b" };
   for (const [key, value] of Object.entries(pairs)) await source.clerk().put(key, value);
-  const ran = await copy("with space\r\nempty\n\nline\\x0abreak\nempty\n", "--escaped");
+  const ran = await copy("\ufeffwith space\r\nempty\n\nline\\x0abreak\nempty\n", "--escaped");
   expect(ran).toEqual({ code: 0, out: "Copied and verified 3 of 3 keys.\n", err: "" });
   for (const [key, value] of Object.entries(pairs))
     expect(await target.clerk().get(key)).toBe(value);
