@@ -125,6 +125,21 @@ describe.runIf(process.platform === "linux")("a descendant of the command", () =
   });
 });
 
+/** Holds a lock in this process, for a command that leaves an orphan. `start` is the program that runs the orphan. */
+async function startOrphan(start: string) {
+  const [orphanFile, commandFile] = [path.join(tempDir(), "pid"), path.join(tempDir(), "pid")];
+  const script = `exec >/dev/null 2>&1; (${start} sh -c "$2" "$1" &); ${reportAndSleep}`;
+  const command = ["sh", "-c", script, commandFile, orphanFile, reportAndSleep];
+  const lock = ["lock", "l", "--permits", "2", "-f", cluster.nodesFile];
+  const result = runInTerminal(kvCommand({}), [...lock, "--", ...command]);
+  const [orphan, pid] = [await waitForPid(orphanFile), await waitForPid(commandFile)];
+  const terminate = async (): Promise<void> => {
+    process.kill(pid, "SIGTERM");
+    expect(await result).toMatchObject({ code: 143 });
+  };
+  return { orphan, terminate };
+}
+
 describe.runIf(process.platform === "linux")("an orphan of the command", () => {
   const cleanUp = "setTimeout(process.exit, 300)";
 
@@ -138,6 +153,20 @@ describe.runIf(process.platform === "linux")("an orphan of the command", () => {
     },
   );
 
+  it("gets no second SIGTERM if the group's has ended the command", async () => {
+    const file = path.join(tempDir(), "signals");
+    const count = `fs.appendFileSync(${JSON.stringify(file)}, "x"); setTimeout(process.exit, 1_000)`;
+    const { running } = await startScript("lock m --ttl 3600000", "work; wait", count);
+    const pid = running.child.pid!;
+    const command = parseInt(readFileSync(`/proc/${pid}/task/${pid}/children`, "utf8"));
+    running.child.kill("SIGSTOP");
+    process.kill(-pid, "SIGTERM");
+    await eventually("the exit", async () => !isRunning(command) && existsSync(file));
+    running.child.kill("SIGCONT");
+    expect(await running.exitCode).toBe(143);
+    expect(readFileSync(file, "utf8")).toBe("x");
+  });
+
   it("of an inner lock has ended when the outer lock is released", async () => {
     const inner = `${process.execPath} ${mprpcScript} kv lock k --ttl 3600000`;
     const line = `lock j --ttl 3600000 -- ${inner}`;
@@ -145,21 +174,6 @@ describe.runIf(process.platform === "linux")("an orphan of the command", () => {
     process.kill(-running.child.pid!, "SIGTERM");
     expect(await clerk.withLock("j", async () => isRunning(worker))).toBe(false);
   });
-
-  /** Holds a lock in this process, for a command that leaves an orphan. `start` is the program that runs the orphan. */
-  async function startOrphan(start: string) {
-    const [orphanFile, commandFile] = [path.join(tempDir(), "pid"), path.join(tempDir(), "pid")];
-    const script = `exec >/dev/null 2>&1; (${start} sh -c "$2" "$1" &); ${reportAndSleep}`;
-    const command = ["sh", "-c", script, commandFile, orphanFile, reportAndSleep];
-    const lock = ["lock", "l", "--permits", "2", "-f", cluster.nodesFile];
-    const result = runInTerminal(kvCommand({}), [...lock, "--", ...command]);
-    const [orphan, pid] = [await waitForPid(orphanFile), await waitForPid(commandFile)];
-    const terminate = async (): Promise<void> => {
-      process.kill(pid, "SIGTERM");
-      expect(await result).toMatchObject({ code: 143 });
-    };
-    return { orphan, terminate };
-  }
 
   it.each([
     ["ends if it has the lock's variables", "", false],

@@ -1,16 +1,16 @@
 import { writeFileSync } from "node:fs";
 import path from "node:path";
-import { expect, onTestFinished, test } from "vitest";
+import { expect, onTestFinished, test, type TestContext } from "vitest";
 import { start } from "../embed/instances.js";
 import { mprpcScript } from "../support/processCluster.js";
 import { execute, Subprocess } from "../support/subprocess.js";
 import { tempDir } from "../support/tempDir.js";
 import { Tmpfs } from "../support/tmpfs.js";
 
-test("a store on a read-only disk names two ways out, and both work", async (context) => {
+test("a store on a read-only disk names two ways out, and both work", async (context: TestContext) => {
   const writable = tempDir();
   const disk = await Tmpfs.mount(path.join(writable, "disk"), 256 * 1024);
-  if (typeof disk === "string") return context.skip(disk);
+  if (typeof disk === "string") context.skip(disk);
   onTestFinished(() => disk.unmount());
   const dataDir = path.join(disk.path, "data");
   const node = await start({ dataDir });
