@@ -16,6 +16,10 @@ const groups = {
       `npm run -s build:if-stale && ${tool("tools/bench/compare")}`,
       "this checkout against another one",
     ],
+    calls: [
+      `npm run -s build:if-stale && ${tool("tools/bench/calls/main")}`,
+      "typed JSON, generated code, start-up and other calls of applications",
+    ],
     sim: [tool("test/sim/speed", "--max-semi-space-size=64"), "simulated seconds per real second"],
   },
   soak: {
