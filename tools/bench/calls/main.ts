@@ -49,10 +49,12 @@ async function runGroup(group: string, checkout: string): Promise<CallRow[]> {
   return rows;
 }
 
+function toReference(rows: readonly CallRow[]): string {
+  return formatRatio(median(rows.map((row) => row.cost / (row.reference?.cost ?? NaN))));
+}
+
 function summarize(ours: readonly CallRow[], theirs: readonly CallRow[]): Record<string, string> {
   const { unit, reference } = ours[0]!;
-  const toReference = (rows: readonly CallRow[]): string =>
-    formatRatio(median(rows.map((row) => row.cost / (row.reference?.cost ?? NaN))));
   const own = {
     cost: `${formatFigure(median(ours.map(({ cost }) => cost)))} ${unit}`,
     reference: reference?.name ?? "–",
