@@ -8,7 +8,7 @@ import type { RaftLog } from "./raftLog.js";
 export interface PeerPolicy {
   /** Creates the leader's replication progress for follower `id`. */
   newProgress(id: number, log: RaftLog, limits: ReplicationLimits, now: number): Progress;
-  /** If true, a restarted node may start a pre-vote without waiting for its election timeout. */
+  /** If true, a restarted node, or the first member of a new cluster, may start a pre-vote before its election timeout. */
   readonly preVotesAtStart: boolean;
   /** If true, the cluster version may be upgraded beyond version 1. */
   readonly raisesVersion: boolean;

@@ -82,6 +82,24 @@ describe("a node with an empty data directory", () => {
     expect([founder!.core.isJoining, rebuilt!.core.isJoining]).toEqual([false, true]);
   });
 
+  test.each([
+    ["the first member of a new cluster requests pre-votes at once", {}, true],
+    ["another member waits for its election timeout", { id: 1 }, false],
+    ["a first member that avoids leadership waits", { avoidLeadership: true }, false],
+    ["a first member with C++ peers waits", { peerPolicy: new CppPolicy() }, false],
+  ])("%s", (_, setup, isEarly) => {
+    const node = new TestNode({ hardState: blank, ...setup });
+    node.core.bootstrap(Configuration.of([0, 1, 2]).record);
+    node.settle();
+    // The second round is for peers that had not entered the cluster yet.
+    for (let round = 0; round < 2; round++) {
+      node.elapse(heartbeatMs);
+      const preVotes = getVoteRequests(node.settle()).filter(({ request }) => request.preVote);
+      expect(preVotes.length).toBe(isEarly ? 2 : 0);
+    }
+    expect(node.core.term).toBe(0);
+  });
+
   test("does not bootstrap a new cluster after learning of an existing one", () => {
     const node = new TestNode({ hardState: blank });
     node.elapse(0);
