@@ -21,7 +21,8 @@ import type { ChannelCredentials } from "../rpc/authentication.js";
 import { MprpcChannel, type ChannelOptions } from "../rpc/mprpcChannel.js";
 import { RpcError, RpcStatus } from "../rpc/status.js";
 import { callUnary } from "../rpc/stub.js";
-import { createSecretTls, type SharedSecret } from "../rpc/tls/sharedSecret.js";
+import { createSecretTlsAsync, type SharedSecret } from "../rpc/tls/sharedSecret.js";
+import type { ClientTlsOptions } from "../rpc/tls/tlsOptions.js";
 import { FallbackChannel, type FallbackConfig, type Membership } from "./fallbackChannel.js";
 import {
   checkSameStore,
@@ -122,13 +123,13 @@ export class LocalClerk extends Clerk {
         const local = pool(() =>
           openLocalChannel(route, { ...rpc, ...localRpcOptions, credentials }),
         );
-        const connect: FallbackConfig["connect"] = (peer, checked) => {
-          const tls = createSecretTls(secret!).client;
-          return pool(() => new MprpcChannel({ ...rpc, ...peer, tls, credentials: checked }));
-        };
+        const getTls = deriveInBackground(secret!);
+        const connect: FallbackConfig["connect"] = (peer, checked) =>
+          pool(() => new MprpcChannel({ ...rpc, ...peer, tls: getTls()!, credentials: checked }));
         const config = {
           local,
           route,
+          prepare: () => getTls() !== undefined,
           connect,
           credentials,
           endpoint,
@@ -181,6 +182,19 @@ export class LocalClerk extends Clerk {
     };
     return Promise.all(ids.map(fetch));
   }
+}
+
+/** Returns a getter that starts the derivation, and returns undefined until that has finished. It retries after a failure. */
+function deriveInBackground(secret: SharedSecret): () => ClientTlsOptions | undefined {
+  let tls: ClientTlsOptions | undefined;
+  let deriving: Promise<unknown> | undefined;
+  return () => {
+    deriving ??= createSecretTlsAsync(secret).then(
+      ({ client }) => (tls = client),
+      () => (deriving = undefined),
+    );
+    return tls;
+  };
 }
 
 /** Opens a channel to the node in a directory. It verifies the owner before it sends `options.credentials`. */

@@ -1,5 +1,7 @@
+import crypto from "node:crypto";
 import { once } from "node:events";
 import { cp } from "node:fs/promises";
+import { syncBuiltinESMExports } from "node:module";
 import tls from "node:tls";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { getInternals } from "../../clerk/clerk.js";
@@ -66,6 +68,18 @@ test("a Clerk from a hot reload moves although it has never reached its node, du
   expect(await node.clerk.add("count", 1)).toBe(1);
   expect(await (await start({ ...plans[0]!, secret: "ignored" })).clerk.add("count", 1)).toBe(2);
   expect(await node.clerk.add("count", 1)).toBe(3);
+});
+
+test("a move does not run scrypt on the application's thread", async () => {
+  const scryptSync = vi.spyOn(crypto, "scryptSync");
+  syncBuiltinESMExports();
+  onTestFinished(() => (scryptSync.mockRestore(), syncBuiltinESMExports()));
+  // This process has no cached key for a new secret.
+  const { node, pause } = await startCluster({ secret: crypto.randomBytes(32).toString("hex") });
+  pause();
+  expect(await node.clerk.add("count", 1)).toBe(1);
+  expect(isLocal(node)).toBe(false);
+  expect(scryptSync).not.toHaveBeenCalled();
 });
 
 test("a Clerk is the same user at the leader", async () => {

@@ -1,4 +1,4 @@
-import { expect, test } from "vitest";
+import { expect, test, vi } from "vitest";
 import type { ServerChannel } from "../../clerk/raftServerRpcUtil.js";
 import { FallbackChannel } from "../../embed/fallbackChannel.js";
 import { LocalRoute } from "../../embed/localClerk.js";
@@ -22,7 +22,7 @@ const leaderList = {
 };
 
 /** The local node gives every call the same response. */
-function setUp(localResponse: object | RpcStatus, list: object = {}) {
+function setUp(localResponse: object | RpcStatus, list: object = {}, prepare = () => true) {
   const environment = new VirtualEnvironment(1);
   const createChannel = (response: object | RpcStatus): ServerChannel => ({
     protocolVersion: 2,
@@ -47,6 +47,7 @@ function setUp(localResponse: object | RpcStatus, list: object = {}) {
   const channel = new FallbackChannel({
     local: createChannel(localResponse),
     route,
+    prepare,
     connect,
     credentials: { authenticate: async () => void counts.logins++ },
     endpoint: { abandon() {}, bytesInFlight: 0 },
@@ -92,6 +93,17 @@ test.each([
   const { call, counts } = setUp(RpcStatus.UNAVAILABLE, list);
   expect(await call()).toBe("local");
   expect(counts).toEqual({ connections: 1, logins: 0 });
+});
+
+test("connections are prepared while the local node serves, and calls move only once they are ready", async () => {
+  const prepare = vi.fn(() => false);
+  await setUp({ outcome: Outcome.ok }, {}, prepare).call();
+  expect(prepare).toHaveBeenCalled();
+
+  const { call, counts } = setUp(RpcStatus.UNAVAILABLE, {}, prepare);
+  expect([await call(), counts.connections]).toEqual(["local", 0]);
+  prepare.mockReturnValue(true);
+  expect(await call()).toBe("b:1");
 });
 
 test("calls don't move to a follower", async () => {

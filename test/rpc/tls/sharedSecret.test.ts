@@ -1,7 +1,11 @@
 import { X509Certificate } from "node:crypto";
-import { describe, expect, test } from "vitest";
+import { describe, expect, test, vi } from "vitest";
 import type { ClientTlsOptions, TlsCredentials } from "../../../rpc/index.js";
-import { createSecretTls, type SharedSecret } from "../../../rpc/tls/sharedSecret.js";
+import {
+  createSecretTls,
+  createSecretTlsAsync,
+  type SharedSecret,
+} from "../../../rpc/tls/sharedSecret.js";
 import { kvServerRpc_Stub } from "../../support/kvServerRpc.js";
 import { openChannel, startProvider, until } from "../support.js";
 
@@ -24,6 +28,17 @@ async function call(secret: SharedSecret, tls: ClientTlsOptions | undefined) {
 }
 
 describe("TLS from a shared secret", () => {
+  test("the thread pool derives the same keys", async () => {
+    const secrets = ["d41b7e09c6a25f83", "0f6c3a9d8e1b5274"].map((half) => half.repeat(2));
+    const { client } = await createSecretTlsAsync(secrets);
+    // A new copy of the module has no cached keys.
+    vi.resetModules();
+    const other = await import("../../../rpc/tls/sharedSecret.js");
+    const { credentials } = other.createSecretTls(secrets).client;
+    expect(client.credentials).toHaveProperty("key", (credentials as TlsCredentials).key);
+    expect((await call(secrets.toReversed(), client)).outcome).toBe("ok");
+  });
+
   test.each([
     [first, first],
     [first, `${first}\n`],
