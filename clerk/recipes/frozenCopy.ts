@@ -34,3 +34,16 @@ export function toFrozenCopy<Value>(root: Value): Value {
   }
   return result;
 }
+
+/** Freezes a result of `JSON.parse` in place, at any depth. It has no cycles, getters or instances to look out for. */
+export function freezeJson<Value>(root: Value): Value {
+  const pending: unknown[] = [root];
+  while (pending.length > 0) {
+    const value = pending.pop();
+    if (typeof value !== "object" || value === null) continue;
+    for (const field of Array.isArray(value) ? value : Object.values(value))
+      if (typeof field === "object") pending.push(field);
+    Object.freeze(value);
+  }
+  return root;
+}
