@@ -84,6 +84,22 @@ test.each<[string, Step]>([
     expect(write(seed, null), `seed ${seed}`).toEqual(write(seed, undefined));
 });
 
+test("a schema gets the JSON form, with the original in place of each null", () => {
+  const restore = (form: any, original: any): unknown => {
+    if (form === null || typeof form !== "object") return form ?? original;
+    const source = typeof original.toJSON === "function" ? original.toJSON() : original;
+    for (const name of Object.keys(form)) form[name] = restore(form[name], source[name]);
+    return form;
+  };
+  for (const seed of seeds) {
+    const value = [createValue(new Prng(seed))];
+    const inputs: unknown[] = [];
+    attempt(() => json(toSchema((input) => inputs.push(input))).encode(value));
+    const expected = restore(JSON.parse(JSON.stringify(value)), value);
+    expect(inspect(inputs[0], false, null), `seed ${seed}`).toBe(inspect(expected, false, null));
+  }
+});
+
 test("a schema's shortcut leaves cycles and built-in objects to the usual errors", () => {
   const cycle: unknown[] = [];
   cycle.push(cycle, cycle);
