@@ -3,7 +3,7 @@
 import { randomUUID } from "node:crypto";
 import { promisify } from "node:util";
 import { RedisStore } from "connect-redis";
-import session, { type SessionData } from "express-session";
+import session from "express-session";
 import Keyv from "keyv";
 import type * as ClerkModule from "mprpc-raft/clerk";
 import type * as LimiterModule from "mprpc-raft/express-rate-limit";
@@ -47,7 +47,7 @@ async function prepareRequests(
   const data = { cookie, cart: createOrder(itemCount) };
   await forAll(ids, (id) => promisify(store.set.bind(store))(id, data))();
   const load = promisify(store.get.bind(store));
-  const finish = promisify<string, SessionData, void>(store[method]!.bind(store));
+  const finish = promisify((store[method] as session.Store["set"]).bind(store));
   return forAll(ids, async (id) => {
     const request = { sessionID: id } as Parameters<session.Store["createSession"]>[0];
     await finish(id, store.createSession(request, (await load(id))!));

@@ -3,7 +3,7 @@
 import { execFileSync } from "node:child_process";
 import { mkdirSync, writeFileSync } from "node:fs";
 import path from "node:path";
-import { Readable } from "node:stream";
+import { Readable, type Duplex } from "node:stream";
 import { pipeline } from "node:stream/promises";
 import { promisify } from "node:util";
 import * as grpc from "@grpc/grpc-js";
@@ -54,14 +54,14 @@ async function startGrpc({ Cart }: Generated) {
   const encode = (cart: Cart): Buffer => Cart.encode(cart).finish();
   const decode = (bytes: Buffer): Cart => Cart.decode(bytes);
   const server = new grpc.Server();
-  const echo = (call: grpc.ServerDuplexStream<Cart, Cart>): unknown => call.pipe(call);
+  const echo = (call: unknown): unknown => (call as Duplex).pipe(call as Duplex);
   server.register("/Shop/Sync", echo, encode, decode, "bidi");
   const bind = promisify(server.bindAsync.bind(server));
   const port = await bind("127.0.0.1:0", grpc.ServerCredentials.createInsecure());
   const client = new grpc.Client(`127.0.0.1:${port}`, grpc.credentials.createInsecure());
   const sync: Sync = (carts) => {
     const call = client.makeBidiStreamRequest("/Shop/Sync", encode, decode);
-    void pipeline(Readable.from(carts), call);
+    void pipeline(Readable.from(carts), call as unknown as Duplex);
     return call;
   };
   const close = (): void => {
