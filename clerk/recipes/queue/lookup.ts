@@ -124,7 +124,10 @@ export function prepareReplacement(steps: QueueSteps, id: string): void {
   if (isPromise(lookup)) throw invalidArgument(`await cancelIn of ${job} before enqueueIn`);
   if (lookup === "acknowledged") throw enqueuesItself(id);
   if (lookup === "active")
-    throw new ClerkError("JOB_EXISTS", `${job} is running: use another ID, or try again later`);
+    throw new ClerkError(
+      "JOB_EXISTS",
+      `${job} is running: use another ID, try again later, or delete it first with cancel(id, { force: true })`,
+    );
   if (lookup === "dead")
     throw new ClerkError(
       "JOB_EXISTS",
