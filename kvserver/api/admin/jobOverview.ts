@@ -7,7 +7,6 @@
 import { getQueueName } from "../../../clerk/locks/waitQueue.js";
 import { cronPrefix, type CronRecord } from "../../../clerk/recipes/cronKeys.js";
 import {
-  getCounterKey,
   getId,
   getKeys,
   getDelayedRanges,
@@ -22,6 +21,12 @@ import {
   queuesPrefix,
   type JobRecord,
 } from "../../../clerk/recipes/queue/keys.js";
+import {
+  countersPerLimit,
+  countersPrefix,
+  getShare,
+  parseCounterKey,
+} from "../../../clerk/recipes/queue/limitKeys.js";
 import { KiB, toLatin1 } from "../../../lib/bytes.js";
 import { escapeControls } from "../../../lib/escape.js";
 import { yieldToEventLoop } from "../../../lib/timers.js";
@@ -66,6 +71,7 @@ interface Found {
 const maxItems = 200;
 const maxDeadLettersPerQueue = 5;
 const maxLimitsPerQueue = 3;
+const maxCountersPerQueue = maxLimitsPerQueue * countersPerLimit;
 const maxKeysPerRead = 200;
 const maxNameBytes = KiB;
 const maxErrorLength = 8 * KiB;
@@ -158,7 +164,7 @@ class JobScan {
       entries.flatMap(
         ({ key }) => parsePosition(Buffer.from(key).toString("utf8", queue.key.length)) ?? [],
       );
-    const [[pause, dead, workers, active], activeNotDue, notDue, due, newestDead, [gates]] =
+    const [[pause, dead, workers, active], activeNotDue, notDue, due, newestDead, [counters]] =
       await this.#readGroups(
         [
           { key: join(queue.key, pauseKey), keysOnly: true },
@@ -178,7 +184,7 @@ class JobScan {
           reverse: true,
         })),
         // Only this read returns values. It comes last, because large ones would fill the response.
-        [{ ...prefixRange(join(queue.key, prefixes.gates)), limit: maxLimitsPerQueue }],
+        [{ ...prefixRange(join(queue.key, countersPrefix)), limit: maxCountersPerQueue }],
       );
     const dueTimes = due.flatMap(getPositions).map(getTime);
     const deadLetters: DeadLetterView[] = [];
@@ -200,7 +206,7 @@ class JobScan {
       delayedError: nextDelayed ? (await this.#readRecord(queue, nextDelayed)).error : null,
       delayedPriority: nextDelayed ? getPriority(nextDelayed) : null,
       pause: paused ? { leftMs: paused.ttlMs || null } : null,
-      limitWindows: gates!.entries.flatMap((entry) => parseCounter(queue, entry) ?? []),
+      limitWindows: sumCounters(queue, counters!.entries),
       activeJobs: active!.count === 0 ? [] : await this.#activeJobs.list(queue.key),
       deadLetters,
     };
@@ -330,12 +336,18 @@ function compareTimes(position: string, other: string): number {
   return getTime(position) - getTime(other);
 }
 
-/** Returns undefined unless the entry is the counter of a rate limit. */
-function parseCounter(queue: Found, entry: KvEntry): LimitWindowView | undefined {
-  const key = toLatin1(entry.key.subarray(queue.key.length));
-  const windowMs = Number(/\d{1,16}$/.exec(key)?.[0]);
-  const runs = Number(decodeValue(entry));
-  const isValid =
-    windowMs > 0 && key === getCounterKey(windowMs) && Number.isSafeInteger(runs) && runs > 0;
-  return isValid ? { windowMs, runs } : undefined;
+/** Adds up the counters of each rate limit, and skips the entries that are none. */
+function sumCounters(queue: Found, entries: readonly KvEntry[]): LimitWindowView[] {
+  const limits = new Map<number, LimitWindowView>();
+  // Workers may differ in `max` during a deployment. That of the latest claim is shown.
+  for (const entry of entries.toSorted((a, b) => a.modRevision - b.modRevision)) {
+    const counter = parseCounterKey(toLatin1(entry.key.subarray(queue.key.length)));
+    const max = Number(decodeValue(entry));
+    if (counter === undefined || !Number.isSafeInteger(max) || max < 1) continue;
+    const { windowMs, index } = counter;
+    // Shortening the TTL of a full counter raises its version beyond its share.
+    const runs = Math.min(entry.version, getShare(max, index));
+    limits.set(windowMs, { windowMs, max, runs: runs + (limits.get(windowMs)?.runs ?? 0) });
+  }
+  return [...limits.values()].sort((a, b) => a.windowMs - b.windowMs).slice(0, maxLimitsPerQueue);
 }

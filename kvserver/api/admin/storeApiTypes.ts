@@ -152,7 +152,7 @@ export interface QueueView
   delayedPriority: JobPriority | null;
   /** Null unless the queue is paused. */
   pause: PauseView | null;
-  /** The current window of each rate limit. Only the workers know how many runs a window allows. */
+  /** The rate limits that recent claims count toward, shortest window first. */
   limitWindows: LimitWindowView[];
   /** The few that have run longest, in that order. They may be omitted to limit the load. */
   activeJobs: ActiveJobView[];
@@ -167,7 +167,9 @@ export interface PauseView {
 
 export interface LimitWindowView {
   windowMs: number;
-  /** How many runs have started in it. */
+  /** How many runs a window allows, according to the worker with the latest claim. */
+  max: number;
+  /** How many runs count toward the limit now. */
   runs: number;
 }
 

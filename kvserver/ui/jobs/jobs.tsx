@@ -102,9 +102,9 @@ function toQueueRow(queue: QueueView, nowMs: number) {
   const cells = [
     <>
       {getTitle(queue)} {pause && <span class="badge warning">paused</span>}
-      {limitWindows.map(({ runs, windowMs }) => (
+      {limitWindows.map(({ runs, max, windowMs }) => (
         <small key={windowMs} class="line">
-          Rate limit: {counted(runs, "run")} in this {count(windowMs)} ms window
+          Rate limit: {count(runs)} of {counted(max, "run")} per {count(windowMs)} ms
         </small>
       ))}
     </>,

@@ -8,6 +8,7 @@ import {
   type Job,
   type JobState,
 } from "../../../clerk/recipes/index.js";
+import { getLimitPrefix } from "../../../clerk/recipes/queue/limitKeys.js";
 import { sleep } from "../../../lib/timers.js";
 import { eventually } from "../../support/eventually.js";
 import { ManualClock } from "../../support/manualClock.js";
@@ -113,6 +114,55 @@ describe("a rate limit", () => {
       await cluster.advanceTime(hourMs);
     }
     await waitForRuns(12);
+  });
+
+  test("counts each claim for a whole window", async () => {
+    const { cluster, queue, seen, record, fill, waitForRuns } = await open();
+    const wide = { max: 40, windowMs: hourMs };
+    queue.work(record, { limit: wide, concurrency: 8, ttlMs: 1e8 });
+    await fill(4);
+    await waitForRuns(4);
+    await cluster.advanceTime(0.6 * hourMs);
+    await fill(100);
+    await waitForRuns(40);
+    // The first counter has three of the early claims. The fourth shares its counter with later ones.
+    for (const runs of [43, 80]) {
+      await cluster.advanceTime(0.6 * hourMs);
+      await waitForRuns(runs);
+      await sleep(100);
+      expect(seen).toHaveLength(runs);
+    }
+  });
+
+  test("keeps its count when a deployment changes max", async () => {
+    const { queue, seen, record, fill, waitForRuns } = await open();
+    const deploy = async (max: number, runs: number) => {
+      const worker = queue.work(record, { limit: { max, windowMs: hourMs }, concurrency: 8 });
+      await waitForRuns(runs);
+      await sleep(100);
+      await worker.stop();
+      expect(seen).toHaveLength(runs);
+    };
+    await fill(20);
+    await deploy(100, 20);
+    await fill(40);
+    await deploy(10, 20);
+    await deploy(30, 30);
+    await deploy(45, 45);
+  });
+
+  test.each([
+    ["a store with space", {}],
+    ["a full store", smallQuota],
+  ])("shortens a TTL that is longer than the window in %s", async (_name, options) => {
+    const { clerk, queue, record, fill, waitForRuns } = await open(options);
+    await fill(3);
+    // This is what the workers see after the leader's clock was set back by an hour.
+    await clerk.reserved("queues/q/").put(`${getLimitPrefix(20)}0`, "1", { ttlMs: hourMs });
+    if (options === smallQuota) await fillStore(clerk);
+    queue.work(record, { limit: { max: 1, windowMs: 20 } });
+    await waitForRuns(3);
+    expect(await queue.counts()).toMatchObject({ waiting: 0 });
   });
 
   test("binds each worker by itself in a full store, which still drains", async () => {

@@ -5,7 +5,7 @@ import { promisify } from "node:util";
 import { describe, expect, test } from "vitest";
 import type { Clerk } from "../../../clerk/index.js";
 import { cron, listQueues, listSchedules, Queue } from "../../../clerk/recipes/index.js";
-import { getCounterKey } from "../../../clerk/recipes/queue/keys.js";
+import { getLimitPrefix } from "../../../clerk/recipes/queue/limitKeys.js";
 import { packageVersion } from "../../../lib/version.js";
 import { reservedPrefix } from "../../../proto/keyValue.js";
 import { eventually } from "../../support/eventually.js";
@@ -137,15 +137,16 @@ test.each(sinceControls)("version %s keeps pauses, rate limits and priorities", 
   await queue.resume();
   clock.jump(hourMs);
   const runs: string[] = [];
-  // The stored window has already had one run, so this limit admits two more.
+  // One run is stored, so this limit admits two more. The counter of 0.3.0 is neither read nor changed.
   const worker = queue.work(({ id }) => runs.push(id), { limit: { ...hookLimit, max: 3 } });
-  await eventually("two runs", async () => runs.length === 2);
+  const expected = version === "0.3.0" ? ["high", "later", "low"] : ["high", "later"];
+  await eventually("the runs", async () => runs.length >= expected.length);
   await worker.stop();
-  expect(runs).toEqual(["high", "later"]);
-  expect(
-    await clerk
-      .namespace("tenant/")
-      .reserved("queues/hooks/")
-      .get(getCounterKey(hookLimit.windowMs)),
-  ).toBe("3");
+  expect(runs).toEqual(expected);
+  const store = clerk.namespace("tenant/").reserved("queues/hooks/");
+  const counters = await store.list({ prefix: getLimitPrefix(hookLimit.windowMs) }).toArray();
+  expect(counters.map((counter) => counter.version)).toEqual([1, 1, 1]);
+  expect(await store.get(`gates/limit-${hookLimit.windowMs}`)).toBe(
+    version === "0.3.0" ? "1" : undefined,
+  );
 });

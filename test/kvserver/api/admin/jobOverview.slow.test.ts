@@ -175,8 +175,9 @@ test("validates, shortens and escapes what claims, workers and counters hold", a
   await addClaim(clerk, "mail", "corrupt", "{", '{"host":{},"pid":"1"}');
   await addClaim(clerk, "mail", "old", "", "");
   await clerk.put(".mprpc/queues/mail/claims/junk", "1");
-  await clerk.put(".mprpc/queues/mail/gates/limit-1000", "many");
-  await clerk.put(".mprpc/queues/mail/gates/limit-x", "1");
+  await clerk.put(".mprpc/queues/mail/gates/rate-1000/0", "many");
+  await clerk.put(".mprpc/queues/mail/gates/rate-x/0", "1");
+  await clerk.put(".mprpc/queues/mail/gates/rate-1000/16", "1");
   const unknown = { startedMs: null, host: null, pid: null };
   expect((await read()).queues).toMatchObject([
     {
@@ -187,6 +188,25 @@ test("validates, shortens and escapes what claims, workers and counters hold", a
       ],
       limitWindows: [],
     },
+  ]);
+});
+
+test("adds up the counters of each rate limit, and shows the latest max", async () => {
+  const { clerk, read } = await start();
+  const queue = new Queue(clerk, "mail");
+  for (const [max, windowMs, jobs] of [
+    [40, 3_600_000, 40],
+    [50, 3_600_000, 3],
+    [20, 600_000, 19],
+  ] as const) {
+    await Promise.all(Array.from({ length: jobs }, () => queue.enqueue({})));
+    const worker = queue.work(() => {}, { limit: { max, windowMs }, concurrency: 4 });
+    await eventually("the claims", async () => (await queue.counts()).waiting === 0);
+    await worker.stop();
+  }
+  expect((await read()).queues[0]!.limitWindows).toEqual([
+    { windowMs: 600_000, max: 20, runs: 19 },
+    { windowMs: 3_600_000, max: 50, runs: 43 },
   ]);
 });
 
@@ -427,7 +447,7 @@ test.skipIf(chromiumPath === null)(
       page.getByRole("region", { name: title }).locator("tr", { hasText });
     await getRow("Queues", "exports").waitFor();
     expect(await getRow("Queues", "exports").locator(".badge").allInnerTexts()).toEqual(["paused"]);
-    expect(await getRow("Queues", "mail").innerText()).toContain("1 run in this 600,000 ms window");
+    expect(await getRow("Queues", "mail").innerText()).toContain("1 of 1 run per 600,000 ms");
     const pauses = page.getByRole("region", { name: "Paused queues" });
     expect(await pauses.innerText()).toMatch(/hooks in shop\/ is paused for another \d+ min/);
     expect(await pauses.locator(".command").allInnerTexts()).toEqual([
