@@ -2,6 +2,7 @@ import { accessMutants } from "./accessMutants.js";
 import { adapterMutants } from "./adapterMutants.js";
 import { attachMutants } from "./attachMutants.js";
 import { batchMutants } from "./batchMutants.js";
+import { cancelMutants } from "./cancelMutants.js";
 import { clerkMutants } from "./clerkMutants.js";
 import { codecMutants } from "./codecMutants.js";
 import { commandLineMutants } from "./commandLineMutants.js";
@@ -58,5 +59,6 @@ export const mutants: readonly Mutant[] = [
   ...clerkMutants,
   ...batchMutants,
   ...recipeMutants,
+  ...cancelMutants,
   ...accessMutants,
 ];
