@@ -84,11 +84,15 @@ test.each<[string, Step]>([
     expect(write(seed, null), `seed ${seed}`).toEqual(write(seed, undefined));
 });
 
+const errorWith = (text: string): unknown => expect.stringContaining(text);
+
 test("a schema gets the JSON form, with the original in place of each null", () => {
-  const restore = (form: any, original: any): unknown => {
+  const restore = (form: unknown, original: unknown): unknown => {
     if (form === null || typeof form !== "object") return form ?? original;
-    const source = typeof original.toJSON === "function" ? original.toJSON() : original;
-    for (const name of Object.keys(form)) form[name] = restore(form[name], source[name]);
+    const given = Object(original);
+    const source = typeof given.toJSON === "function" ? given.toJSON() : given;
+    for (const [name, field] of Object.entries(form))
+      Reflect.set(form, name, restore(field, source[name]));
     return form;
   };
   for (const seed of seeds) {
@@ -117,7 +121,7 @@ test("a write is rejected exactly if it holds a number or a date that JSON turns
       isLossy ||= it === null && this[key] instanceof Date;
       return it as unknown;
     });
-    const expected = isLossy ? expect.stringContaining("which JSON turns into null") : encoded;
+    const expected = isLossy ? errorWith("which JSON turns into null") : encoded;
     const outcome = attempt(() => json().encode(value));
     expect(outcome, `seed ${seed}`).toEqual(expected);
   }
@@ -137,7 +141,7 @@ test("a string is rejected exactly if UTF-8 would change it", () => {
     const prng = new Prng(seed);
     const text = Array.from({ length: prng.int(0, 5) }, () => prng.pick(units)).join("");
     const bytes = Buffer.from(text);
-    const expected = bytes.toString() === text ? bytes : expect.stringContaining("surrogate");
+    const expected = bytes.toString() === text ? bytes : errorWith("surrogate");
     const outcome = attempt(() => toBytes(text, "value"));
     expect(outcome, `seed ${seed}`).toEqual(expected);
   }
@@ -154,7 +158,7 @@ test("an edit is rejected exactly if it would change an integer", () => {
     const [codec, edit] = [json(), new JsonEdit()];
     const outcome = attempt(() => edit.run(() => codec.encode(codec.decode(Buffer.from(stored)))));
     const isExact = String(Number(integer)) === integer;
-    expect(outcome, `seed ${seed}`).toEqual(isExact ? stored : expect.stringContaining("2^53"));
+    expect(outcome, `seed ${seed}`).toEqual(isExact ? stored : errorWith("2^53"));
   }
 });
 

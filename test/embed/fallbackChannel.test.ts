@@ -96,7 +96,7 @@ test.each([
 });
 
 test("connections are prepared while the local node serves, and calls move only once they are ready", async () => {
-  const prepare = vi.fn(() => false);
+  const prepare = vi.fn<() => boolean>(() => false);
   await setUp({ outcome: Outcome.ok }, {}, prepare).call();
   expect(prepare).toHaveBeenCalled();
 

@@ -40,7 +40,9 @@ describe("a socket between threads", () => {
   });
 
   it("delivers the parts of a frame as one chunk", async () => {
-    const { received } = await transfer([["head", "value", "tail"].map((it) => Buffer.from(it))]);
+    const { received } = await transfer([
+      ["head", "value", "tail"].map((part) => Buffer.from(part)),
+    ]);
     expect(received.map(String)).toEqual(["headvaluetail"]);
   });
 });

@@ -104,16 +104,17 @@ test("the JSON is the same wherever the buffers end", () => {
   );
 });
 
+const attempt = (read: () => unknown): unknown => {
+  try {
+    return read();
+  } catch {
+    return "error";
+  }
+};
+
 test("a string has a JSON form exactly if it is valid UTF-8", () => {
   const decoder = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
   const pieces = ["61", "c3bc", "efbfbd", "efbbbf", "f09f9880", "c3", "80", "eda080", "c080", "ff"];
-  const attempt = (read: () => unknown): unknown => {
-    try {
-      return read();
-    } catch {
-      return "error";
-    }
-  };
   fc.assert(
     fc.property(fc.array(fc.constantFrom(...pieces), { minLength: 1, maxLength: 3 }), (hex) => {
       const name = Buffer.from(hex.join(""), "hex");

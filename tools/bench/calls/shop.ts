@@ -9,7 +9,8 @@ import { tmpdir } from "node:os";
 import path from "node:path";
 import { promisify } from "node:util";
 import type { MethodDefinition } from "@grpc/grpc-js";
-import type { MprpcChannel, RpcService } from "../../../rpc/index.js";
+import type * as GrpcModule from "../../../rpc/grpc/index.js";
+import type * as RpcModule from "../../../rpc/index.js";
 import { createOrder, type Batch } from "./group.js";
 
 const schema = `syntax = "proto3";
@@ -37,11 +38,13 @@ interface OrderClass {
 }
 
 export interface Shop {
-  readonly rpc: typeof import("../../../rpc/index.js");
-  readonly grpc: typeof import("../../../rpc/grpc/index.js");
+  readonly rpc: typeof RpcModule;
+  readonly grpc: typeof GrpcModule;
   readonly Order: OrderClass & { create(order: object): object };
-  readonly Shop: new () => RpcService;
-  readonly Shop_Stub: new (channel: MprpcChannel) => { Save(order: object): Promise<object> };
+  readonly Shop: new () => RpcModule.RpcService;
+  readonly Shop_Stub: new (channel: RpcModule.MprpcChannel) => {
+    Save(order: object): Promise<object>;
+  };
   readonly PbjsOrder: OrderClass & { fromObject(order: object): object };
 }
 

@@ -18,9 +18,10 @@ const service = new (class extends shop.Shop {
   }
 })();
 
+const echo: handleUnaryCall<object, object> = (call, done) => done(null, call.request);
+
 function serveGrpcJs(): Promise<number> {
   const server = new Server();
-  const echo: handleUnaryCall<object, object> = (call, done) => done(null, call.request);
   server.addService({ Save: describeForGrpcJs(shop) }, { Save: echo });
   return promisify(server.bindAsync.bind(server))(`${host}:0`, ServerCredentials.createInsecure());
 }

@@ -4,7 +4,7 @@ import { randomUUID } from "node:crypto";
 import { promisify } from "node:util";
 import { RedisStore } from "connect-redis";
 import session from "express-session";
-import Keyv from "keyv";
+import { Keyv } from "keyv";
 import type * as ClerkModule from "mprpc-raft/clerk";
 import type * as LimiterModule from "mprpc-raft/express-rate-limit";
 import type * as SessionModule from "mprpc-raft/express-session";

@@ -47,14 +47,19 @@ async function startOurs({ require }: Setup, { Shop, Shop_Stub }: Generated) {
   const channel = new MprpcChannel(await provider.run("127.0.0.1", 0));
   const stub = new Shop_Stub(channel);
   const sync: Sync = (carts) => stub.Sync(carts);
-  return { sync, close: () => Promise.all([channel.close(), provider.close()]) };
+  const close = (): Promise<void> => {
+    channel.close();
+    return provider.close();
+  };
+  return { sync, close };
 }
+
+const echo = (call: unknown): unknown => (call as Duplex).pipe(call as Duplex);
 
 async function startGrpc({ Cart }: Generated) {
   const encode = (cart: Cart): Buffer => Cart.encode(cart).finish();
   const decode = (bytes: Buffer): Cart => Cart.decode(bytes);
   const server = new grpc.Server();
-  const echo = (call: unknown): unknown => (call as Duplex).pipe(call as Duplex);
   server.register("/Shop/Sync", echo, encode, decode, "bidi");
   const bind = promisify(server.bindAsync.bind(server));
   const port = await bind("127.0.0.1:0", grpc.ServerCredentials.createInsecure());
@@ -89,7 +94,7 @@ export const streamCalls: Call[] = [
       return {
         ours: () => countReplies(ours.sync),
         theirs: () => countReplies(theirs.sync),
-        close: () => Promise.all([ours.close(), theirs.close()]),
+        close: () => ours.close().then(theirs.close),
       };
     },
   },
