@@ -14,7 +14,7 @@ export const command: Command<typeof recipeFlags> = {
   flags: recipeFlags,
   run(values, _operands, terminal) {
     const prefix = parseNamespace(values);
-    return withClerk(values, terminal, {}, async (clerk) => {
+    return withClerk(values, terminal, { opensStore: true }, async (clerk) => {
       await withNamespaceHint({ clerk, values, terminal }, "schedules", async () => {
         const schedules = await listSchedules(clerk.namespace(prefix));
         await terminal.writeOut(values.json ? formatLines(schedules) : formatSchedules(schedules));

@@ -2,10 +2,11 @@
 
 import { isUtf8 } from "node:buffer";
 import { Queue, type JobState } from "../clerk/recipes/index.js";
+import { getNamespaceFlag } from "../lib/shellCommand.js";
 import { exitCodes, parseInteger, UsageError, type Command, type Values } from "./commandLine.js";
 import { parseBytes, quoted } from "./kv/notation.js";
 import { parseNamespace } from "./namespaceFlag.js";
-import { getExitCode, withClerk } from "./openClerk.js";
+import { formatClusterCommand, getExitCode, withClerk } from "./openClerk.js";
 import { changeDeadLetters, changeJob } from "./queue/changeJobs.js";
 import { formatQueues, jobStates, printDeadLetters, printJob, printJobs } from "./queue/inspect.js";
 import { parsePauseMs, pause, resume } from "./queue/pause.js";
@@ -19,7 +20,7 @@ const flags = {
   "--limit <count>": `the maximum number of jobs of each state (default ${defaultLimit})`,
   "--all": "all jobs that the command applies to, instead of an ID or a limit",
   "--for <time>": "resume after this time, in ms, s, m, h or d, such as 15m (default: never)",
-  "--force": "pause the queue even if it has no jobs or workers",
+  "--force": "cancel a job even if it is active; pause a queue even if it has no jobs or workers",
   "--escaped": "\\xNN denotes one byte in the name, the ID and the namespace; a backslash is \\x5c",
   ...recipeFlags,
 } as const;
@@ -38,7 +39,11 @@ const subcommands = {
     flags: ["state", "limit", "all"],
   },
   show: { operands: "<name> <id>", description: "show a job, with its message and last error" },
-  cancel: { operands: "<name> <id>", description: "delete a waiting or delayed job" },
+  cancel: {
+    operands: "<name> <id>",
+    description: "delete a waiting or delayed job; with --force, also an active one",
+    flags: ["force"],
+  },
   promote: { operands: "<name> <id>", description: "make a delayed job due now" },
   dead: { operands: "<name>", description: "list the dead letters; --json adds their stacks" },
   retry: { operands: "<name> [id]", description: "enqueue a dead letter again", flags: ["all"] },
@@ -49,6 +54,7 @@ type Action = keyof typeof subcommands;
 
 const notes = `Times are in UTC. Without --namespace, "list" names on stderr other namespaces
 that have queues. With --all, a dead letter that fails does not stop the others.
+"cancel --force" aborts the job's signal, and makes its commit fail.
 
 Exit codes: 0 success; 1 failure; 2 usage error; 3 a write failed but may have
 been applied.`;
@@ -67,9 +73,18 @@ export const command: Command<typeof flags> = {
     const { json = false } = values;
     const prefix = parseNamespace(values);
     const execute = action === "list" ? undefined : parseAction(action, values, id);
-    await withClerk(values, terminal, {}, (clerk) => {
+    const formatCommand: Target["formatCommand"] = (subcommand, jobId, ownFlags) => {
+      const other = {
+        words: ["queue", subcommand],
+        flags: [...ownFlags, ...getNamespaceFlag(prefix)],
+        operands: [Buffer.from(name), Buffer.from(jobId)],
+      };
+      return formatClusterCommand(other, values, terminal.env);
+    };
+    await withClerk(values, terminal, { opensStore: true }, (clerk) => {
       const namespace = clerk.namespace(prefix);
-      if (execute) return execute({ queue: new Queue(namespace, name), name, json, terminal });
+      if (execute)
+        return execute({ queue: new Queue(namespace, name), name, json, terminal, formatCommand });
       return withNamespaceHint({ clerk, values, terminal }, "queues", async () =>
         terminal.writeOut(await formatQueues(namespace, json)),
       );
@@ -103,6 +118,8 @@ function parseAction(
     }
     case "show":
       return (target) => printJob(target, id!);
+    case "cancel":
+      return (target) => changeJob(target, action, id!, values.force === true);
     case "dead":
       return printDeadLetters;
     default:

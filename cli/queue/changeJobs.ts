@@ -16,26 +16,38 @@ const changes: Record<Change, { readonly done: string; readonly states: readonly
   discard: { done: "discarded", states: ["dead"] },
 };
 
-/** What can be done with a job in each state. */
-const alternatives: Record<JobState, string> = {
+/** What can be done with a job in each state, except an active one. */
+const alternatives: Record<Exclude<JobState, "active">, string> = {
   waiting: 'It is due, and "queue cancel" deletes it',
   delayed: '"queue promote" makes it due, and "queue cancel" deletes it',
-  active: '"queue show" names the process that runs it',
   dead: '"queue retry" enqueues it again, and "queue discard" deletes it',
 };
 
 /** How many dead letters are changed at once. The Clerk combines their writes, so that they share a sync. */
 const batchSize = 256;
 
-export async function changeJob(target: Target, change: Change, id: string): Promise<void> {
-  if (await target.queue[change](id)) return printCount(target, change, 1);
-  const job = await target.queue.get(id);
+export async function changeJob(
+  target: Target,
+  change: Change,
+  id: string,
+  force = false,
+): Promise<void> {
+  const { queue } = target;
+  const isDone = await (change === "cancel" ? queue.cancel(id, { force }) : queue[change](id));
+  if (isDone) return printCount(target, change, 1);
+  const job = await queue.get(id);
   if (job === undefined) throw new Error(await describeMissingJob(target, id));
-  const { states } = changes[change];
+  const states = [...changes[change].states, ...(force ? ["active"] : [])];
   const reason = states.includes(job.state)
     ? "it has changed meanwhile. Run the command again"
-    : `it is ${job.state}, not ${states.join(" or ")}. ${alternatives[job.state]}`;
+    : `it is ${job.state}, not ${states.join(" or ")}. ${describeAlternative(target, id, job.state)}`;
   throw new Error(`failed to ${change} job "${id}": ${reason}`);
+}
+
+function describeAlternative(target: Target, id: string, state: JobState): string {
+  if (state !== "active") return alternatives[state];
+  const command = target.formatCommand("cancel", id, ["--force"]);
+  return `"queue show" names the process that runs it. To abort and delete it, run: ${command}`;
 }
 
 export async function changeDeadLetters(target: Target, change: Change): Promise<void> {

@@ -8,6 +8,8 @@ export interface Target {
   readonly name: string;
   readonly json: boolean;
   readonly terminal: Terminal;
+  /** Formats another subcommand for a job of this queue, to paste into a shell. */
+  formatCommand(subcommand: string, id: string, flags: readonly string[]): string;
 }
 
 export function exists({ waiting, delayed, active, dead, workers, paused }: QueueCounts): boolean {

@@ -89,6 +89,36 @@ test("kv and backup open a stopped store that has no address, but create none", 
   expect(await run("kv get a -f TMP/new")).toMatchObject({ err: "", out: "2" });
 });
 
+test("queue and cron open a stopped store, where a killed worker's job can be canceled", async () => {
+  const dataDir = tempDir();
+  const run = createRunner(dataDir, tempDir());
+  for (const line of ["queue list -f DIR", "cron -f DIR"])
+    expect((await run(line)).err).toContain("no embedded node is running");
+  expect(readdirSync(dataDir)).toEqual([]);
+  const program = `
+    import { cron, Queue, startNode } from "mprpc-raft";
+    const { clerk } = await startNode({ dataDir: process.argv[1] });
+    cron(clerk, "report", "0 3 1 1 *", () => {});
+    const queue = new Queue(clerk, "hooks");
+    for (const id of ["hung", "next"]) await queue.enqueue(id, { id });
+    queue.work(() => new Promise(() => console.log("running")), { concurrency: 1 });`;
+  const application = new Subprocess(["--input-type=module", "-e", program, dataDir]);
+  await application.prints("running");
+  application.child.kill("SIGKILL");
+  await application.exitCode;
+
+  expect(await run("cron -f DIR")).toMatchObject({
+    err: "",
+    out: expect.stringContaining("report"),
+  });
+  // The worker is provably dead, so its lease has been revoked. No job has been started since.
+  const counts = { waiting: 2, active: 0, dead: 0, workers: 0 };
+  expect(JSON.parse((await run("queue list --json -f DIR")).out)).toMatchObject(counts);
+  expect(await run("queue cancel hooks hung -f DIR")).toMatchObject({ out: "canceled: 1\n" });
+  const { out } = await run("queue jobs hooks --json -f DIR");
+  expect(JSON.parse(out)).toMatchObject({ id: "next", state: "waiting", attempts: 0 });
+});
+
 test.each(creating)("%s writes to a used dataDir, once it holds no node", async (line) => {
   const [dataDir, temporary] = [tempDir(), tempDir()];
   const run = createRunner(dataDir, temporary);

@@ -1,3 +1,4 @@
+import { once } from "node:events";
 import { hostname } from "node:os";
 import { afterAll, afterEach, beforeAll, expect, onTestFinished, test, vi } from "vitest";
 import { ClerkError, type Clerk } from "../../clerk/index.js";
@@ -5,6 +6,7 @@ import { Queue, UnrecoverableError } from "../../clerk/recipes/index.js";
 import { command } from "../../cli/queue.js";
 import { eventually } from "../support/eventually.js";
 import { InProcessCluster } from "../support/inProcessCluster.js";
+import { execute } from "../support/subprocess.js";
 import { outputOf, runInTerminal } from "../support/terminal.js";
 
 let cluster: InProcessCluster;
@@ -154,6 +156,37 @@ test("cancel and promote change a job, or name the state that prevents it", asyn
   expect(await outputOf(run("cancel", "changes", "waiting", "--json"))).toBe('{"count":1}\n');
   expect(await queue.get("delayed")).toMatchObject({ state: "waiting" });
   expect(await queue.get("waiting")).toBeUndefined();
+});
+
+test("every rejection of an active job names a command that deletes it", async () => {
+  const [name, id] = ["it's hung", "--all\u001b $(x)"];
+  const queue = new Queue(clerk.namespace("my app/"), name);
+  let signal: AbortSignal | undefined;
+  const worker = queue.work((job) => once((signal = job.signal), "abort"), { onError() {} });
+  onTestFinished(() => worker.stop());
+  await queue.enqueue(1, { id });
+  await eventually("the job's start", async () => signal !== undefined);
+
+  const advice = new Set<string | undefined>();
+  for (const action of ["cancel", "promote", "retry", "discard"]) {
+    const { code, err } = await run(action, "--namespace", "my app/", "--", name, id);
+    expect(code).toBe(1);
+    advice.add(/run: npx mprpc-raft queue (.+)\n$/.exec(err)?.[1]);
+  }
+  expect([...advice]).toEqual([expect.stringContaining("--force")]);
+  const { stdout } = await execute("sh", ["-c", `printf '%s\\n' ${[...advice][0]}`]);
+  const pasted = runInTerminal(command, stdout.trimEnd().split("\n"));
+  expect(await outputOf(pasted)).toBe("canceled: 1\n");
+  await eventually("the abort", async () => signal!.aborted);
+  expect(await queue.get(id)).toBeUndefined();
+});
+
+test("cancel --force deletes a waiting job too, but no dead letter", async () => {
+  await createJobs("forced");
+  expect(await outputOf(run("cancel", "forced", "waiting", "--force"))).toBe("canceled: 1\n");
+  const { code, err } = await run("cancel", "forced", "dead", "--force");
+  expect(code).toBe(1);
+  expect(err).toMatch(/it is dead, not .*"queue discard"/);
 });
 
 test("control characters in IDs, messages and errors are escaped", async () => {
