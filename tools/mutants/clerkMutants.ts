@@ -29,6 +29,14 @@ export const clerkMutants: readonly Mutant[] = [
     to: "this.clientId ??= this.#environment",
   },
   {
+    name: "a slow reply counts as clock skew",
+    breaks: "a process with a correct clock is warned about it",
+    layer,
+    file: "clerk/clock.ts",
+    from: "Math.max(0, earliestMs - leaderMs)",
+    to: "Math.max(0, latestMs - leaderMs)",
+  },
+  {
     name: "lost connection means not executed",
     breaks: "a write whose connection broke counts as not executed",
     layer,
