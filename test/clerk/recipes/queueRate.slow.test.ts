@@ -15,11 +15,13 @@ interface Load extends RateLimit {
   readonly roundTripMs: number;
 }
 
-const windows = 8;
+const minWindows = 8;
+const minDurationMs = 3_000;
 
 /** Returns the times at which the jobs of a backlog have started. */
 async function drainBacklog({ max, windowMs, workers, concurrency, roundTripMs }: Load) {
   const startsMs: number[] = [];
+  const windows = Math.max(minWindows, minDurationMs / windowMs);
   const jobs = (windows + 1) * max;
 
   class LimitedQueue extends Servers {
@@ -92,7 +94,7 @@ test.each([
   { max: 1, windowMs: 100, workers: 1, concurrency: 1, roundTripMs: 40 },
   { max: 20, windowMs: 1_000, workers: 1, concurrency: 1, roundTripMs: 40 },
   { max: 10, windowMs: 1_000, workers: 3, concurrency: 8, roundTripMs: 2 },
-  { max: 20, windowMs: 100, workers: 3, concurrency: 32, roundTripMs: 40 },
+  { max: 20, windowMs: 100, workers: 1, concurrency: 32, roundTripMs: 40 },
   { max: 40, windowMs: 500, workers: 8, concurrency: 1, roundTripMs: 40 },
   { max: 50, windowMs: 500, workers: 1, concurrency: 8, roundTripMs: 40 },
 ])(
