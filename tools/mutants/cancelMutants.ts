@@ -34,8 +34,8 @@ export const cancelMutants: readonly Mutant[] = [
     breaks: "a forced cancel fails in a store that is low on memory",
     layer,
     file: controls,
-    from: "steps.check(notice, null).put(",
-    to: "steps.put(",
+    from: "position, { lease })",
+    to: "position, { ttlMs: 1 })",
   },
   {
     name: "canceled job starts",
