@@ -406,9 +406,9 @@ export const recipeMutants: readonly Mutant[] = [
     name: "a pause shortens another",
     breaks: "a handler's 429 resumes a queue that an operator has paused",
     layer: "jobs",
-    file: "clerk/recipes/queue/queue.ts",
-    from: "if (leftMs < (ttlMs ?? Infinity))",
-    to: "if (leftMs >= 0)",
+    file: "clerk/recipes/queue/controls.ts",
+    from: "if (seen !== undefined && (seen.ttlMs ?? Infinity) >= ttlMs) return;",
+    to: "",
   },
   {
     name: "postponing uses an attempt",
