@@ -224,25 +224,39 @@ test("deleting a tenant waits for its tasks, and leaves no key of it and all of 
   expect(await run("deleteTenant", scenario)).toEqual(passed);
 });
 
-test("a limit per customer spaces its jobs, delays no other customer, and runs a job at most twice", async () => {
+test("each customer has its own limit and concurrency, and workers for as long as it exists", async () => {
   const scenario = `
-    const queue = new Queue(clerk, "hooks");
-    await Promise.all(times(20, () => queue.enqueue("slow")));
-    await Promise.all(times(20, () => queue.enqueue("fast")));
-    const startMs = Date.now();
-    const done = [];
-    let runs = 0;
-    const handle = async (job) => {
-      runs++;
-      await takeTurn(job, job.message, job.message === "slow" ? 3_600_000 : 20);
-      done.push(job.message);
+    const countWorkers = async (customer) => (await hooksOf(customer).counts()).workers;
+    const enqueue = (customer, count) =>
+      Promise.all(times(count, () => hooksOf(customer).enqueue(customer)));
+    const started = [];
+    const countStarts = (customer) => started.filter((it) => it === customer).length;
+    let release;
+    const released = new Promise((resolve) => (release = resolve));
+    await limits.put("slow", { max: 1, windowMs: 3_600_000 });
+    await enqueue("slow", 20);
+    const handle = (job) => {
+      started.push(job.message);
+      return released;
     };
-    const workers = times(2, () => queue.work(handle, { concurrency: 4 }));
-    await until(() => done.length === 21);
-    assert.ok(Date.now() - startMs >= 19 * 20);
-    await Promise.all(workers.map((worker) => worker.stop()));
-    assert.equal(done.filter((customer) => customer === "slow").length, 1);
-    assert.equal((await queue.counts()).delayed, 19);
-    assert.ok(runs <= 20 + 2 * 20, runs + " runs");`;
-  expect(await run("takeTurn", scenario, 'import { Queue } from "mprpc-raft";')).toEqual(passed);
+    const stops = await Promise.all(times(2, () => serveCustomers(handle)));
+
+    for (const customer of ["a/b", "c"]) {
+      await limits.put(customer, { max: 100, windowMs: 1_000 });
+      await enqueue(customer, 10);
+    }
+    await until(() => started.length === 9);
+    assert.deepEqual(["slow", "a/b", "c"].map(countStarts), [1, 4, 4]);
+    release();
+    await Promise.all([hooksOf("a/b").idle(), hooksOf("c").idle()]);
+    assert.deepEqual(["slow", "a/b", "c"].map(countStarts), [1, 10, 10]);
+
+    await limits.delete("c");
+    await until(async () => (await countWorkers("c")) === 0);
+    await limits.put("slow", { max: 100, windowMs: 1_000 });
+    await hooksOf("slow").idle();
+    await Promise.all(stops.map((stop) => stop()));
+    assert.deepEqual(await Promise.all(["slow", "a/b"].map(countWorkers)), [0, 0]);`;
+  const setup = 'import { liveMap, Queue } from "mprpc-raft";';
+  expect(await run("serveCustomers", scenario, setup)).toEqual(passed);
 });

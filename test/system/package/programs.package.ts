@@ -183,11 +183,7 @@ it.each([
       return text;
     }
     await onEdit("doc", "old");
-    for (;;) {
-      const { waiting, delayed, active } = await edits.counts();
-      if (waiting + delayed + active === 0) break;
-      await sleep(10);
-    }
+    await edits.idle();
     await previewer.stop();
     console.log(await previews.get("doc"), await lastEdits.count());`;
   expect(await runTyped(program)).toBe("old\nnew\nnew 0\n");
