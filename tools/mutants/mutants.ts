@@ -11,6 +11,7 @@ import { directoryMutants } from "./directoryMutants.js";
 import { electionMutants } from "./electionMutants.js";
 import { http2Mutants } from "./http2Mutants.js";
 import { identityMutants } from "./identityMutants.js";
+import { jobControlMutants } from "./jobControlMutants.js";
 import { joiningMutants } from "./joiningMutants.js";
 import { logMutants } from "./logMutants.js";
 import { machineMutants } from "./machineMutants.js";
@@ -59,6 +60,7 @@ export const mutants: readonly Mutant[] = [
   ...clerkMutants,
   ...batchMutants,
   ...recipeMutants,
+  ...jobControlMutants,
   ...cancelMutants,
   ...accessMutants,
 ];

@@ -17,9 +17,11 @@ const limits: readonly RateLimit[] = [
   { max: 1, windowMs: 100 },
   { max: 5, windowMs: 500 },
   { max: 10, windowMs: 1_000 },
+  // Above 16, several claims share a counter.
+  { max: 40, windowMs: 4_000 },
 ];
 const earlyJobs = 90;
-const timedJobs = 30;
+const minTimedJobs = 30;
 const maxDrainMs = 90_000;
 
 /** An operator enqueues jobs and pauses their queue, whose workers share a limit and postpone some jobs. */
@@ -45,7 +47,7 @@ class ControlledQueue extends Servers {
     this.#cluster = cluster;
     this.#prng = cluster.prng.fork();
     const limit = limits[cluster.seed % limits.length]!;
-    this.#options = { limit, concurrency: cluster.seed % 2 === 0 ? 1 : 4 };
+    this.#options = { limit, concurrency: cluster.seed % 3 === 2 ? 1 : 4 };
     this.rules = new ControlRules(this.#options, this.#check);
     this.#operator = this.#createProcess(this.clientEndpoints[0]!);
     this.#queue = new Queue(this.#operator.clerk, "q");
@@ -96,10 +98,15 @@ class ControlledQueue extends Servers {
   }
 
   async #observe(fromRevision: number): Promise<void> {
-    const store = this.#operator.clerk.reserved("queues/q/");
+    const { clerk } = this.#operator;
+    const store = clerk.reserved("queues/q/");
     try {
       for await (const event of store.watchRange({ prefix: "" }, { fromRevision, ...patiently }))
-        this.rules.apply({ key: event.key, value: event.type === "put" ? event.value : undefined });
+        this.rules.apply({
+          key: event.key,
+          value: event.type === "put" ? event.value : undefined,
+          seenMs: clerk.clock.now(),
+        });
     } catch (error) {
       if (!this.#operator.isDead) throw error;
     }
@@ -142,6 +149,7 @@ class ControlledQueue extends Servers {
 
   async #checkRate(): Promise<void> {
     const { max, windowMs } = this.#options.limit;
+    const timedJobs = Math.max(minTimedJobs, 2 * max);
     this.#cluster.network.tuning = { ...reliableNetwork, minDelayMs: 8, maxDelayMs: 8 };
     // The first job must start a window.
     await this.#operator.sleep(windowMs);
@@ -196,7 +204,7 @@ class ControlledQueue extends Servers {
   }
 }
 
-const seeds = Array.from({ length: getSampleSize(15) }, (_, at) => at + 1);
+const seeds = Array.from({ length: Math.max(limits.length, getSampleSize(15)) }, (_, at) => at + 1);
 
 test("priorities, limits, pauses and postponements hold while leaders and workers die", async () => {
   const seen = new Set<string>();
@@ -235,7 +243,7 @@ test("priorities, limits, pauses and postponements hold while leaders and worker
       "crash leader",
       "isolate leader",
       "run lost",
-      "limit reached",
+      ...limits.map(({ max }) => `limit of ${max} reached`),
       "enqueue",
       "pause",
       "timed pause",

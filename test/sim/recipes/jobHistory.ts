@@ -3,7 +3,7 @@
 import type { Job } from "../../../clerk/recipes/index.js";
 import { getErrorCode } from "../../../lib/errors.js";
 import type { AppProcess } from "./appProcess.js";
-import { timeoutMs, type RecipeContext } from "./context.js";
+import { slackMs, timeoutMs, type RecipeContext } from "./context.js";
 
 export interface Limits {
   readonly concurrency: number;
@@ -31,8 +31,10 @@ export interface JobRecord {
   readonly commits: boolean;
   /** By the producer's clock. Zero if the job has no delay. */
   readonly dueMs: number;
-  /** "absent" means that the job was rejected, a duplicate, canceled or discarded. */
-  state: "unknown" | "stored" | "absent";
+  /** "absent" means that the job was rejected, a duplicate, canceled or discarded. "removed" means canceled by force. */
+  state: "unknown" | "stored" | "absent" | "removed";
+  /** Whether a forced cancel of this job was sent. */
+  isForced?: true;
   runs: JobRun[];
   notifications: number;
 }
@@ -41,6 +43,8 @@ export interface JobRun {
   readonly app: AppProcess;
   readonly job: Job<string>;
   readonly startedMs: number;
+  /** Known only for a handler that does its work. */
+  plannedEndMs?: number;
   endedMs?: number;
   outcome?: "returned" | "committed" | "threw" | "gave up" | "aborted" | "store full" | "lost";
   /** When the signal was aborted, if the handler was still running. */
@@ -54,16 +58,19 @@ export class JobHistory {
   readonly #runs: JobRun[] = [];
   /** Whether every outcome reaches the store before another worker can claim the job. */
   readonly #isExact: boolean;
+  /** Whether every request and event of a live process arrives within `slackMs`. */
+  readonly #isPrompt: boolean;
 
   constructor(context: RecipeContext, limits: Limits) {
     this.#context = context;
     this.#limits = limits;
     this.#isExact = context.profile === "restarts" || context.profile === "outages";
+    this.#isPrompt = context.profile !== "outages" && context.profile !== "all";
   }
 
   /** Records the start of a run, and checks that it was allowed. */
   start(app: AppProcess, job: Job<string>): JobRun {
-    const { clock } = this.#context;
+    const { clock, check } = this.#context;
     const record = this.jobs.get(job.message)!;
     const run: JobRun = { app, job, startedMs: clock.now };
     this.#checkJob(record, run);
@@ -73,8 +80,23 @@ export class JobHistory {
     this.#runs.push(run);
     job.signal.addEventListener("abort", () => {
       if (run.endedMs === undefined) run.abortedMs = clock.now;
+      if (wasCanceled(run))
+        check(record.isForced === true, `${job.message} was aborted by another job's cancel`);
     });
     return run;
+  }
+
+  /** Records that a forced cancel has returned true. A run that was claimed before it may still start, but not continue. */
+  remove(record: JobRecord): void {
+    const { clock, check, count } = this.#context;
+    const { message } = record;
+    record.state = "removed";
+    if (record.runs.some(isEntitled) || record.runs.some(wasCanceled))
+      count("running job canceled", message);
+    if (!this.#isPrompt) return;
+    clock.after(slackMs, () =>
+      check(!record.runs.some(isEntitled), `${message} was canceled by force, but not aborted`),
+    );
   }
 
   #checkJob({ message, state, runs, dueMs }: JobRecord, { app }: JobRun): void {
@@ -123,8 +145,15 @@ export class JobHistory {
 
   /** Whether the worker has a free slot, and is not still running this job under a lease that it has lost. */
   mayStart(app: AppProcess, id: string): boolean {
-    const running = this.getRunning(app).filter((run) => !this.#mayHaveTimedOut(run));
+    const running = this.getRunning(app).filter(
+      (run) => !this.#mayHaveTimedOut(run) && !wasCanceled(run),
+    );
     return running.length < this.#limits.concurrency && running.every(({ job }) => job.id !== id);
+  }
+
+  /** The IDs of the jobs whose handlers are running, or were when their process died. */
+  listRunningIds(): string[] {
+    return this.#runs.filter((run) => run.endedMs === undefined).map(({ job }) => job.id);
   }
 
   countRuns(app: AppProcess): number {
@@ -150,9 +179,14 @@ export class JobHistory {
   }
 
   /** Checks a job that has left the queue. @param effects how often its transaction was applied. */
-  checkGone({ message, state, commits, runs }: JobRecord, effects: number): void {
+  checkGone({ message, state, commits, runs, notifications }: JobRecord, effects: number): void {
     const { check } = this.#context;
     check(effects <= (state === "absent" ? 0 : 1), `${message} took effect ${effects} times`);
+    if (state === "removed") {
+      const isCommitted = effects > 0 || runs.some((run) => run.outcome === "committed");
+      check(!isCommitted, `${message} was both canceled and committed`);
+      check(notifications === 0, `${message} was both canceled and reported as a dead letter`);
+    }
     if (state === "stored")
       check(commits ? effects === 1 : runs.some(hasFinished), `${message} was lost`);
   }
@@ -174,6 +208,10 @@ export function isEntitled({ app, job, endedMs }: JobRun): boolean {
 /** Every handler here uses its signal, so a return after the abort does not finish the job. */
 function hasFinished({ outcome, abortedMs }: JobRun): boolean {
   return outcome === "returned" && abortedMs === undefined;
+}
+
+function wasCanceled({ job }: JobRun): boolean {
+  return getErrorCode(job.signal.reason) === "CANCELLED";
 }
 
 function hasThrown({ outcome }: JobRun): boolean {

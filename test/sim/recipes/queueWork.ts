@@ -56,6 +56,7 @@ export class QueueWork {
     while (!this.#context.isHealed) {
       const id = prng.chance(0.5) ? prng.pick(callerIds) : undefined;
       await (id !== undefined && prng.chance(0.4) ? this.#cancel(id) : this.#enqueue(id));
+      if (prng.chance(0.3)) await this.#cancelByForce(id);
       await this.#producer.sleep(prng.between(0, prng.pick([10, 3_000])));
     }
   }
@@ -96,6 +97,32 @@ export class QueueWork {
     if (profile !== "all")
       check(!before.runs.some(isEntitled), `${before.message} was canceled while it was running`);
     before.state = "absent";
+  }
+
+  /** Cancels the latest job or a running one, just as it ends if that is soon. Only this producer enqueues, so an ID keeps its job meanwhile. */
+  async #cancelByForce(latestId: string | undefined): Promise<void> {
+    const { prng, clock, check, count } = this.#context;
+    await this.#producer.sleep(prng.between(0, 20));
+    const id = latestId ?? prng.pick([...callerIds.slice(0, 1), ...this.history.listRunningIds()]);
+    const before = await this.#queue.get(id, patiently);
+    if (before === undefined) return;
+    const record = this.history.jobs.get(before.message as string)!;
+    const leftMs = (record.runs.at(-1)?.plannedEndMs ?? 0) - clock.now;
+    if (leftMs > 0 && leftMs < slackMs)
+      await this.#producer.sleep(Math.max(0, leftMs - prng.between(0, 10)));
+    record.isForced = true;
+    const isCanceled = await this.#queue.cancel(id, { force: true, ...patiently });
+    if (isCanceled) this.history.remove(record);
+    const after = await this.#queue.get(id, patiently);
+    check(
+      after === undefined || (after.state === "dead" && !isCanceled),
+      `${record.message} has survived a forced cancel`,
+    );
+    if (before.state !== "active") return;
+    count(isCanceled ? "active job canceled" : "forced cancel too late", record.message);
+    if (!isCanceled || !callerIds.includes(id)) return;
+    count("canceled ID reused");
+    await this.#enqueue(id);
   }
 
   /** Returns the job with an ID before and after a change. It assumes only that the messages are stored as text. */
@@ -184,9 +211,9 @@ export class QueueWork {
     const { app, job } = run;
     switch (behavior) {
       case "works":
-        return app.sleep(prng.between(0, 50));
+        return this.#work(run, prng.between(0, 50));
       case "is slow":
-        await app.sleep(prng.between(0, timeoutMs - slackMs));
+        await this.#work(run, prng.between(0, timeoutMs - slackMs));
         if (job.signal.aborted) count("job outlives its claim");
         return;
       case "throws":
@@ -220,6 +247,11 @@ export class QueueWork {
     }
   }
 
+  #work(run: JobRun, ms: number): Promise<void> {
+    run.plannedEndMs = this.#context.clock.now + ms;
+    return run.app.sleep(ms);
+  }
+
   async #commit(run: JobRun): Promise<void> {
     const { clock, check, count } = this.#context;
     const { app, job, startedMs } = run;
@@ -233,6 +265,8 @@ export class QueueWork {
       const { ok } = await job.commit(transaction);
       check(!(ok && isLate), `${job.message} was committed after its timeout`);
       if (ok) run.outcome = "committed";
+      else if (this.history.jobs.get(job.message)!.state === "removed")
+        count("commit after cancel");
     } catch (error) {
       if (error instanceof ClerkError && error.code === "STORE_FULL") {
         run.outcome = "store full";

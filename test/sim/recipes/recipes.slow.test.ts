@@ -6,6 +6,7 @@ import { Recipes } from "./recipes.js";
 /** The mutants run with `THOROUGH`, and stop at their first violation. */
 const minSeeds = isThorough ? 40 : 8;
 const maxSeeds = 40;
+const cancelsAmidCrashes = "forced cancels, killed workers and crashed leaders in one run";
 
 test("the recipes keep their guarantees while handlers misbehave and instances fail", async () => {
   let missing = [
@@ -15,6 +16,7 @@ test("the recipes keep their guarantees while handlers misbehave and instances f
     "disconnect app",
     "set clock",
     "crash all",
+    "crash leader",
     "job throws",
     "job gives up",
     "job hangs",
@@ -23,6 +25,12 @@ test("the recipes keep their guarantees while handlers misbehave and instances f
     "job blocks",
     "job outlives its claim",
     "job canceled",
+    "active job canceled",
+    "running job canceled",
+    "canceled ID reused",
+    "commit after cancel",
+    "forced cancel too late",
+    cancelsAmidCrashes,
     "duplicate ID",
     "late commit",
     "commit rejected",
@@ -34,6 +42,8 @@ test("the recipes keep their guarantees while handlers misbehave and instances f
   for (let seed = 1; seed <= (missing.length > 0 ? maxSeeds : minSeeds); seed++) {
     const { faults } = await new SimCluster(Recipes, seed).run();
     missing = missing.filter((name) => !(name in faults));
+    if (["active job canceled", "kill app", "crash leader"].every((name) => name in faults))
+      missing = missing.filter((name) => name !== cancelsAmidCrashes);
   }
   expect(missing).toEqual([]);
 });
