@@ -110,6 +110,12 @@ export interface LeaseListing {
   readonly omittedCount: number;
 }
 
+export interface SessionReply {
+  readonly outcome: Outcome;
+  /** The leader's system clock when it logged the request, or 0 if it is unknown. */
+  readonly leaderTimeMs: number;
+}
+
 /** This node's applied state, which may lag behind the leader's. */
 export interface StoreStatus {
   /** The revision of the last compaction, or 0. */
@@ -193,7 +199,7 @@ export interface Store {
     clientId: Uint8Array,
     controller: MprpcController,
     options: RequestOptions,
-    done: RequestCallback<Outcome>,
+    done: RequestCallback<SessionReply>,
   ): void;
 
   /** Reads one lease or lists them all. The reply has one result. */

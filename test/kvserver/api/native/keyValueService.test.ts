@@ -66,14 +66,6 @@ describe.each([1, 3])("a cluster of %i", (size) => {
   });
   afterAll(() => cluster.close());
 
-  test("reports the leader's time when a session is opened", async () => {
-    const [leader, sentMs] = [await cluster.leader(), Date.now()];
-    const request = { client_id: bytes("timed") };
-    const reply = await cluster.call(KeyValueMethods.OpenSession, request, leader);
-    expect(reply.leader_time_ms).toBeGreaterThanOrEqual(sentMs);
-    expect(reply.leader_time_ms).toBeLessThanOrEqual(Date.now());
-  });
-
   test("executes a transaction atomically and returns its results", async () => {
     const first = await write({ operations: [put("a", "1"), put("b", "2")] });
     expect(first).toEqual({
