@@ -183,6 +183,8 @@ const suites: Readonly<Record<Layer, Readonly<Record<SuiteName, readonly string[
       "test/clerk/recipes/queue.test.ts",
       "test/clerk/recipes/queueControls.test.ts",
       "test/clerk/recipes/queueControls.slow.test.ts",
+      "test/clerk/recipes/queueCancel.slow.test.ts",
+      "test/clerk/recipes/queueRate.slow.test.ts",
       "test/clerk/recipes/queueTransact.test.ts",
       "test/clerk/recipes/queue.slow.test.ts",
       "test/clerk/recipes/queueSharing.slow.test.ts",
