@@ -268,9 +268,9 @@ describe("idle", () => {
       await expect(queue.idle(options as never)).rejects.toMatchObject({
         code: "INVALID_ARGUMENT",
       });
-    const closed = expect(queue.idle()).rejects.toMatchObject({ code: "CLOSED" });
+    const closed = queue.idle().catch((error: unknown) => error);
     await clerk.close();
-    await closed;
+    expect(await closed).toMatchObject({ code: "CLOSED" });
   });
 });
 
@@ -299,9 +299,11 @@ describe("races", () => {
     const queues = Array.from({ length: 4 }, () => new Queue(cluster.clerk(), "q"));
     const commit = vi.spyOn(Transaction.prototype, "commit");
     onTestFinished(() => commit.mockRestore());
-    const pauseOften = (queue: Queue) =>
-      Array.from({ length: 8 }, () => queue.pause({ durationMs: hourMs }));
-    await Promise.all(queues.flatMap(pauseOften));
+    await Promise.all(
+      queues.flatMap((queue) =>
+        Array.from({ length: 8 }, () => queue.pause({ durationMs: hourMs })),
+      ),
+    );
     expect(commit.mock.calls.length).toBeLessThanOrEqual(32);
     expect(await queues[0]!.counts()).toMatchObject({ paused: true });
   });

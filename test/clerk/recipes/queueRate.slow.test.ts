@@ -64,8 +64,11 @@ async function drainBacklog({ max, windowMs, workers, concurrency, roundTripMs }
     override stopLoad(): void {}
 
     override async checkRecovery(): Promise<void> {
-      const isDrained = () => startsMs.length === jobs;
-      await this.#cluster.runUntilOrFail("the queue is stuck", 10 * windows * windowMs, isDrained);
+      await this.#cluster.runUntilOrFail(
+        "the queue is stuck",
+        10 * windows * windowMs,
+        () => startsMs.length === jobs,
+      );
     }
   }
 

@@ -15,7 +15,7 @@ test("a follower that opens a session reports the leader's time, not its own", a
       { client_id: bytes(name) },
       follower,
     );
-    return reply.outcome === Outcome.ok ? reply : undefined;
+    return (reply.outcome as Outcome) === Outcome.ok ? reply : undefined;
   };
   await cluster.advanceTime(3_600_000);
   expect(await eventually("a session", () => open("test cluster"))).toHaveProperty(
