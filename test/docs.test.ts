@@ -1,11 +1,13 @@
 import { readFileSync } from "node:fs";
 import { expect, test } from "vitest";
 
-test("README.md lists exactly the dependencies of the package", () => {
+test("CONTRIBUTING.md lists exactly the dependencies of the package", () => {
   const { dependencies, peerDependencies } = JSON.parse(
     readFileSync("package.json", "utf8"),
   ) as Record<string, object>;
-  const [, section] = readFileSync("README.md", "utf8").split("\n## Dependencies\n");
+  const [, section] = readFileSync("CONTRIBUTING.md", "utf8").split(
+    /\n## (?:Development d|D)ependencies\n/,
+  );
   const listed = [...section!.matchAll(/^\| ([@a-z].*?) +\|/gm)].flatMap(([, names]) =>
     names!.split(", "),
   );
