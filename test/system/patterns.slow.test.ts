@@ -10,13 +10,13 @@ const blocks = readFileSync("docs/guides/patterns.md", "utf8").match(
   /(?<=^```ts\n).*?(?=^```$)/gms,
 )!;
 
-/** Runs `scenario` after the blocks that declare `toKey` and `name`, on a new node. `setup` runs before them. */
+/** Runs `scenario` after the block that declares `name`, on a new node. `setup` runs before it. */
 async function run(
   name: string,
   scenario: string,
   setup = "",
 ): Promise<{ code: number | null; err: string }> {
-  const declarations = blocks.filter((block) => RegExp(`function (toKey|${name})\\(`).test(block));
+  const declarations = blocks.filter((block) => block.includes(`function ${name}(`));
   const { code: guide } = transformSync(declarations.join(""), {
     loader: "ts",
     tsconfigRaw: { compilerOptions: { verbatimModuleSyntax: true } },
@@ -24,6 +24,7 @@ async function run(
   const { code, err } = await runProgram(`import assert from "node:assert/strict";
     import { randomUUID } from "node:crypto";
     import { once } from "node:events";
+    import { fromKey, toKey } from "mprpc-raft";
     const node = await startNode({ dataDir: ${JSON.stringify(tempDir())} });
     const { clerk } = node;
     const times = (length, make) => Array.from({ length }, (_, at) => make(at));
@@ -50,7 +51,7 @@ test("keys from several parts sort part by part, and don't collide", async () =>
     const listed = (await table.list().toArray()).map(({ key }) => fromKey(key));
     assert.deepEqual(listed.map(([text, number]) => [text, Number(number)]), rows);
     for (const text of chars) assert.equal(await table.count({ prefix: toKey(text) }), 4);
-    for (const bad of [-1, 1.5, NaN, 2 ** 53, undefined]) assert.throws(() => toKey(bad), RangeError);`;
+    for (const bad of [-1, 1.5, NaN, 2 ** 53, undefined]) assert.throws(() => toKey(bad), { code: "INVALID_ARGUMENT" });`;
   expect(await run("toKey", scenario)).toEqual(passed);
 });
 
