@@ -7,7 +7,7 @@ import { Protos } from "./gen/support.js";
 /** Runs the real pbjs, and compiles and runs programs against the built package, as an application would. */
 
 const protos = new Protos("generators");
-const guide = readFileSync("docs/guides/generators.md", "utf8");
+const guide = readFileSync("docs/guides/connections.md", "utf8").split("\n## Using pbjs\n")[1]!;
 const getBlocks = (language: string): string =>
   [...guide.matchAll(new RegExp(`^\`\`\`${language}\n(.*?)^\`\`\`$`, "gms"))]
     .map(([, block]) => block)
