@@ -1,4 +1,5 @@
 import { copyIntoLarger } from "../../lib/bytes.js";
+import type { Invariants } from "../../lib/invariant.js";
 import { RowPages } from "./rowPages.js";
 
 export const maxEntries = 32;
@@ -48,12 +49,17 @@ export class KeyWords {
  * key requires it. Extending it takes the full keys, so the caller decides when that is worthwhile.
  */
 export class SkipListSpans {
-  readonly #rows = new RowPages(pageShift, spanInts);
-  readonly #pages = this.#rows.pages;
+  readonly #rows: RowPages;
+  readonly #pages: RowPages["pages"];
   /** The number of entries in each span. */
   #counts = new Uint8Array(spansPerPage);
   /** The length of each span's prefix, in words. */
   #prefixLengths = new Uint8Array(spansPerPage);
+
+  constructor(invariants: Invariants) {
+    this.#rows = new RowPages(invariants, pageShift, spanInts);
+    this.#pages = this.#rows.pages;
+  }
 
   /** Total allocated memory, in bytes. */
   get memoryBytes(): number {

@@ -8,7 +8,12 @@ import {
   type SessionAction,
 } from "../../../kvserver/state/log/entries.js";
 import { unpackOutcome } from "../../../kvserver/state/packedOutcome.js";
-import { Outcome, type KvOperation, type WriteRequest } from "../../../proto/keyValue.js";
+import {
+  OperationKind,
+  Outcome,
+  type KvOperation,
+  type WriteRequest,
+} from "../../../proto/keyValue.js";
 import type { Init } from "../../../proto/keyValueCodecs.js";
 import { bytes } from "../../support/bytes.js";
 import { createLeaseEntry, createWrite, machineOfVersion2, stateDigest } from "../commands.js";
@@ -28,6 +33,27 @@ test("a replica stops on an unknown entry, because its peers have applied it", (
   expect(stateDigest(machine)).toBe(before);
   // A restart can't help, which the exit code tells a supervisor.
   expect(storageExitCode(new UnknownCommandError(1))).toBe(65);
+});
+
+const unknown = 99 as never;
+const known = { key: bytes("a") };
+const unknownParts: Record<string, Init<WriteRequest>> = {
+  operation: { operations: [known, { ...known, kind: unknown }] },
+  "operation in the branch that doesn't run": {
+    operations: [known],
+    otherwise: [{ kind: unknown }],
+  },
+  "nested operation": put({ kind: OperationKind.txn, txn: { operations: [{ kind: unknown }] } }),
+  "comparison target": { compares: [{ ...known, target: unknown }], otherwise: [known] },
+  relation: { compares: [{ ...known, relation: unknown }], otherwise: [known] },
+  "sort order": put({ kind: OperationKind.read, read: { ...known, sortBy: unknown } }),
+};
+
+test.each(Object.entries(unknownParts))("a replica stops on an unknown %s", (_, request) => {
+  const machine = machineOfVersion2();
+  const before = stateDigest(machine);
+  expect(() => machine.apply(createWrite(request), 1)).toThrow(UnknownCommandError);
+  expect(stateDigest(machine)).toBe(before);
 });
 
 test("a key's TTL starts at the entry's wall time, even if that has gone backwards", () => {
