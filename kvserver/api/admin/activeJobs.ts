@@ -57,7 +57,6 @@ export class ActiveJobReader {
         startedMs: toNumber(startedMs),
         host: toText(worker?.host),
         pid: toNumber(worker?.pid),
-        hasOldWorker: entry.value.length === 0,
       });
     }
     return jobs;

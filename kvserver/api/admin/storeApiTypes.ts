@@ -180,8 +180,6 @@ export interface ActiveJobView {
   startedMs: number | null;
   host: string | null;
   pid: number | null;
-  /** True for a worker of 0.2.0, which reports no start time, host or process ID. */
-  hasOldWorker: boolean;
 }
 
 export interface DeadLetterView {

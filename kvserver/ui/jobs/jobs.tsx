@@ -159,13 +159,13 @@ function ActiveJobs({ queue, nowMs }: { readonly queue: QueueView; readonly nowM
 }
 
 function toActiveJobRow(job: ActiveJobView, nowMs: number) {
-  const { id, priority, host, pid, startedMs, hasOldWorker } = job;
+  const { id, priority, host, pid, startedMs } = job;
   const cells = [
     <>
       {id}
       <PriorityBadge priority={priority} />
     </>,
-    hasOldWorker ? <span class="quiet">Not reported by a worker of 0.2.0</span> : (host ?? "–"),
+    host ?? "–",
     pid ?? "–",
     startedMs === null ? "–" : <Time atMs={startedMs}>{span(nowMs - startedMs)} ago</Time>,
   ];

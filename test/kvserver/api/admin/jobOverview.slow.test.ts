@@ -57,7 +57,7 @@ async function addDeadLetter(namespace: Namespace, name: string, id: string, tex
   return queue;
 }
 
-/** Stores an active job without running a worker. Both values are empty for a worker of 0.2.0. */
+/** Stores an active job without running a worker. Both values may be empty. */
 async function addClaim(clerk: Namespace, name: string, id: string, claim: string, worker: string) {
   const store = clerk.namespace(`.mprpc/queues/${name}/`);
   const keys = getKeys(createPosition(id, "normal", Date.now()));
@@ -182,9 +182,9 @@ test("validates, shortens and escapes what claims, workers and counters hold", a
   expect((await read()).queues).toMatchObject([
     {
       activeJobs: [
-        { ...unknown, id: "a\\x0ab", host: `\\x1b${"h".repeat(199)}`, hasOldWorker: false },
-        { ...unknown, id: "corrupt", hasOldWorker: false },
-        { ...unknown, id: "old", hasOldWorker: true },
+        { ...unknown, id: "a\\x0ab", host: `\\x1b${"h".repeat(199)}` },
+        { ...unknown, id: "corrupt" },
+        { ...unknown, id: "old" },
       ],
       limitWindows: [],
     },
@@ -460,7 +460,8 @@ test.skipIf(chromiumPath === null)(
       `${process.pid}`,
       expect.stringMatching(/^\d+ (s|min|min \d+ s) ago\n\d{4}-/),
     ]);
-    expect(await getRow("Active jobs", "old").innerText()).toContain("worker of 0.2.0");
+    const unreported = await getRow("Active jobs", "old").locator("td").allInnerTexts();
+    expect(unreported.slice(1)).toEqual(["–", "–", "–"]);
     expect(await page.locator("summary", { hasText: "bounced" }).innerText()).toContain(
       "low priority",
     );
