@@ -2,9 +2,9 @@
 
 import { readdirSync, readFileSync } from "node:fs";
 import path from "node:path";
+import { findSimilarNames } from "../lib/similarNames.js";
 import { exitCodes, UsageError, type Command } from "./commandLine.js";
 import { listApiEntries, listSections, toAnchor, type Section } from "./docs/sections.js";
-import { findSimilarNames } from "./docs/similarNames.js";
 import { resolvePackageFile } from "./packageFile.js";
 
 const description = `Prints a page of the documentation as Markdown, or one of its sections. Without

@@ -1,5 +1,6 @@
 import { isDate } from "node:util/types";
 import { formatNonObject, formatValue } from "./errors.js";
+import { findSimilarNames } from "./similarNames.js";
 
 /** Lists every key of `Options`, so the compiler reports a missing one. Flags are marked "boolean". */
 export type OptionNames<Options> = {
@@ -56,26 +57,7 @@ export function rejectExtraArguments(
     if (all[at] !== undefined) throw toError(`too many arguments: ${advice}`);
 }
 
-/** Prefers a prefix match ("ttl" for "ttlMs"), then the closest name by edit distance. */
 function suggest(unknown: string, names: readonly string[]): string {
-  const input = unknown.toLowerCase();
-  const distanceTo = (name: string): number => editDistance(input, name.toLowerCase());
-  const closest = names.toSorted((a, b) => distanceTo(a) - distanceTo(b));
-  const match =
-    closest.find((name) => input.length > 2 && name.toLowerCase().startsWith(input)) ??
-    closest.find((name) => input.startsWith(name.toLowerCase())) ??
-    closest.find((name) => distanceTo(name) <= Math.ceil(input.length / 3));
+  const [match] = findSimilarNames(unknown, names);
   return match === undefined ? `valid options: ${names.join(", ")}` : `did you mean "${match}"?`;
-}
-
-/** The Levenshtein distance. */
-function editDistance(a: string, b: string): number {
-  let above = Array.from({ length: b.length + 1 }, (_, j) => j);
-  for (let i = 0; i < a.length; i++) {
-    const row = [i + 1];
-    for (let j = 0; j < b.length; j++)
-      row.push(Math.min(row[j]! + 1, above[j + 1]! + 1, above[j]! + Number(a[i] !== b[j])));
-    above = row;
-  }
-  return above[b.length]!;
 }
