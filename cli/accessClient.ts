@@ -1,7 +1,7 @@
 /** Client of the `Access` service, used by the commands that manage users and roles. */
 
 import { getInternals, listNodes } from "../clerk/clerk.js";
-import { callMethod } from "../clerk/connection/clusterMembers.js";
+import { callMethod } from "../clerk/clusterMembers.js";
 import { assertLoopback } from "../clerk/connection/login.js";
 import { AccessMethods, type mprpc } from "../proto/index.js";
 import type { Terminal } from "./commandLine.js";

@@ -7,7 +7,7 @@ import {
   type StatusOptions,
 } from "../clerk/clerk.js";
 import { invalidArgument } from "../clerk/clerkError.js";
-import { callMethod } from "../clerk/connection/clusterMembers.js";
+import { callMethod } from "../clerk/clusterMembers.js";
 import { NodeChannels } from "../clerk/connection/nodeChannels.js";
 import { clerkDefaults } from "../clerk/options.js";
 import { RaftServerRpcUtil } from "../clerk/raftServerRpcUtil.js";

@@ -5,7 +5,6 @@ import { LinkedList } from "../../lib/linkedList.js";
 import { Outcome } from "../../proto/keyValue.js";
 import { maxTransferMs } from "../../rpc/options.js";
 import { RpcStatus } from "../../rpc/status.js";
-import type { Call } from "../calls/call.js";
 import { V1Stub } from "../cpp/v1Stub.js";
 import type { ClerkOptions } from "../options.js";
 import {
@@ -13,6 +12,7 @@ import {
   type Attempt,
   type AttemptDone,
   type AttemptFailure,
+  type NodeCalls,
   type NodeReply,
   type ServerNode,
 } from "./serverNode.js";
@@ -35,6 +35,19 @@ export interface EndpointConfig {
   readonly checkCluster: (endpoint: Endpoint) => Promise<AttemptFailure | null> | null;
 }
 
+/** What an endpoint needs of a call. `Call` documents these members. */
+interface EndpointCall<Reply extends NodeReply = NodeReply> {
+  readonly request: {
+    readonly bytes: number;
+    readonly isUrgent?: boolean;
+    send(node: NodeCalls, timeoutMs: number, done: AttemptDone<Reply>): Attempt;
+  };
+  readonly deadline: number;
+  wake: ((reason?: string) => void) | undefined;
+  isInFlight: boolean;
+  record(address: string, failure: AttemptFailure): void;
+}
+
 const silenceGrowth = 1.25;
 
 /**
@@ -49,7 +62,7 @@ export class Endpoint {
   replies = 0;
   readonly #config: EndpointConfig;
   readonly #v1: V1Stub;
-  readonly #calls = new LinkedList<Call>();
+  readonly #calls = new LinkedList<EndpointCall>();
   #bytesInFlight = 0;
   #negotiation: Promise<AttemptFailure | null> | undefined;
   /** Whether the last negotiation timed out. A negotiation takes two round trips, whereas an attempt takes one. */
@@ -103,7 +116,7 @@ export class Endpoint {
    * @param serveMs how long the node may take once the request has arrived.
    */
   send<Reply extends NodeReply>(
-    call: Call<Reply>,
+    call: EndpointCall<Reply>,
     now: number,
     serveMs: number,
   ): Promise<Reply | AttemptFailure> {
@@ -133,7 +146,7 @@ export class Endpoint {
   }
 
   /** Like `negotiate`, for a call that may be stopped or moved in the meantime. */
-  negotiateFor(call: Call): Promise<AttemptFailure | null> {
+  negotiateFor(call: EndpointCall): Promise<AttemptFailure | null> {
     return this.#wait<null>(call, (done) => {
       void this.negotiate().then((failure) => done(null, failure));
       return { sent: false, startCancel() {} };
@@ -152,7 +165,7 @@ export class Endpoint {
   }
 
   #wait<Reply>(
-    call: Call,
+    call: EndpointCall,
     start: (done: AttemptDone<Reply>) => Attempt,
   ): Promise<Reply | AttemptFailure> {
     const { silenceMs } = this.#config.options;

@@ -1,5 +1,5 @@
 import { expect, it } from "vitest";
-import { ClusterMembers } from "../../clerk/connection/clusterMembers.js";
+import { ClusterMembers } from "../../clerk/clusterMembers.js";
 import { Clerk, Election, Leadership, Lock, Namespace } from "../../clerk/index.js";
 import { ItemStream } from "../../clerk/itemStream.js";
 import { Transaction } from "../../clerk/transaction.js";

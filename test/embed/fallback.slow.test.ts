@@ -5,7 +5,7 @@ import { syncBuiltinESMExports } from "node:module";
 import tls from "node:tls";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { getInternals } from "../../clerk/clerk.js";
-import { callMethod } from "../../clerk/connection/clusterMembers.js";
+import { callMethod } from "../../clerk/clusterMembers.js";
 import { RemovedError, type EmbeddedNode, type StartNodeOptions } from "../../embed/index.js";
 import { AccessMethods } from "../../proto/index.js";
 import { eventually } from "../support/eventually.js";

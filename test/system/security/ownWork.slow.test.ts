@@ -3,7 +3,7 @@
 import { readdirSync } from "node:fs";
 import { expect, test, vi } from "vitest";
 import { getInternals } from "../../../clerk/clerk.js";
-import { callMethod } from "../../../clerk/connection/clusterMembers.js";
+import { callMethod } from "../../../clerk/clusterMembers.js";
 import { AccessMethods } from "../../../proto/index.js";
 import { OperationKind } from "../../../proto/keyValue.js";
 import { planInstances, start, whenReady } from "../../embed/instances.js";

@@ -8,7 +8,7 @@ import { cpSync, existsSync, readFileSync, rmSync } from "node:fs";
 import path from "node:path";
 import { expect, onTestFinished, test } from "vitest";
 import { getInternals } from "../../../clerk/clerk.js";
-import { callMethod } from "../../../clerk/connection/clusterMembers.js";
+import { callMethod } from "../../../clerk/clusterMembers.js";
 import { command as certCommand } from "../../../cli/cert.js";
 import { writeCa } from "../../../cli/cert/identityDirectory.js";
 import { createAdminToken } from "../../../cluster/admin/http/adminTokens.js";

@@ -1,18 +1,23 @@
 /** `clerk.members`: lists and changes cluster membership. */
 
-import { formatInvalidAddress, parseAddress } from "../../lib/address.js";
-import type { OptionNames } from "../../lib/optionNames.js";
-import { ClusterMethods, type mprpc } from "../../proto/index.js";
-import { Outcome } from "../../proto/keyValue.js";
-import type { MethodDescriptor } from "../../rpc/service.js";
-import { RpcStatus } from "../../rpc/status.js";
-import { callOptionNames, type CallOptions, type Request } from "../calls/call.js";
-import type { Calls, RunOptions } from "../calls/calls.js";
-import { checkInteger, checkOptions } from "../checks.js";
-import { invalidArgument } from "../clerkError.js";
-import type { Endpoint } from "./endpoint.js";
-import { isFromLeader, readMembers, type ClusterMember, type MemberList } from "./memberList.js";
-import { unsent, type AttemptFailure, type NodeReply } from "./serverNode.js";
+import { formatInvalidAddress, parseAddress } from "../lib/address.js";
+import type { OptionNames } from "../lib/optionNames.js";
+import { ClusterMethods, type mprpc } from "../proto/index.js";
+import { Outcome } from "../proto/keyValue.js";
+import type { MethodDescriptor } from "../rpc/service.js";
+import { RpcStatus } from "../rpc/status.js";
+import { callOptionNames, type CallOptions, type Request } from "./calls/call.js";
+import type { Calls, RunOptions } from "./calls/calls.js";
+import { checkInteger, checkOptions } from "./checks.js";
+import { invalidArgument } from "./clerkError.js";
+import type { Endpoint } from "./connection/endpoint.js";
+import {
+  isFromLeader,
+  readMembers,
+  type ClusterMember,
+  type MemberList,
+} from "./connection/memberList.js";
+import { unsent, type AttemptFailure, type NodeReply } from "./connection/serverNode.js";
 
 /** Added to the attempt timeout, because the leader may first wait for a previous membership change. */
 const maxChangeMs = 10_000;
