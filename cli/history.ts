@@ -2,7 +2,7 @@
 
 import type { Clerk, Retention } from "../clerk/clerk.js";
 import { formatBytes } from "../lib/bytes.js";
-import { formatDuration } from "../lib/duration.js";
+import { formatExactDuration } from "../lib/duration.js";
 import { exitCodes, type Command } from "./commandLine.js";
 import { clusterFlags, withClerk } from "./openClerk.js";
 import { parseQuantity, sizeUnits, timeUnits } from "./quantity.js";
@@ -60,7 +60,7 @@ function describePolicy({ maxAgeMs, maxBytes }: Retention, maxOldBytes: number):
   const isInitial = !isUnlimited && maxOldBytes > 0;
   const age = isUnlimited
     ? "indefinitely"
-    : `for ${isInitial ? "up to " : ""}${formatDuration(maxAgeMs)}`;
+    : `for ${isInitial ? "up to " : ""}${formatExactDuration(maxAgeMs)}`;
   let text = `The history is retained ${age}, up to ${formatBytes(maxBytes)}.\n`;
   if (maxOldBytes > 0 && maxOldBytes < maxBytes)
     text += `Revisions older than five minutes are retained only up to ${formatBytes(maxOldBytes)}, until ${isInitial ? "a limit" : "--max-bytes"} is set.\n`;

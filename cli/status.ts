@@ -3,7 +3,7 @@
 import type { ClerkSettings, NodeStatus } from "../clerk/clerk.js";
 import { diagnose } from "../cluster/admin/diagnosis/diagnosis.js";
 import { formatBytes } from "../lib/bytes.js";
-import { formatDuration } from "../lib/duration.js";
+import { formatDuration, formatExactDuration } from "../lib/duration.js";
 import { escapeControls, printableJson } from "../lib/escape.js";
 import {
   type ServerStatus,
@@ -147,7 +147,7 @@ function formatHistory(nodes: readonly NodeStatus[]): string {
   if (!leader?.maxHistoryBytes) return "";
   const { maxHistoryMs, maxHistoryBytes, maxOldHistoryBytes } = leader;
   const of = maxOldHistoryBytes > 0 ? "of up to" : "of";
-  const maxAge = maxHistoryMs > 0 ? ` ${of} ${formatDuration(maxHistoryMs)}` : "";
+  const maxAge = maxHistoryMs > 0 ? ` ${of} ${formatExactDuration(maxHistoryMs)}` : "";
   const age = `at least ${formatDuration(leader.historyMs)}${maxAge}`;
   const size = `${formatBytes(leader.historyBytes)} of ${formatBytes(leader.historyLimitBytes)}`;
   const hasOldLimit = maxOldHistoryBytes > 0 && maxOldHistoryBytes < maxHistoryBytes;

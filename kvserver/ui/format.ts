@@ -27,31 +27,6 @@ export function latency(ms: number | null): string {
   return `${ms.toFixed(ms >= 0.995 ? 1 : 2)} ms`;
 }
 
-const timeUnits: readonly (readonly [one: string, many: string, ms: number])[] = [
-  ["year", "years", 365 * 86_400_000],
-  ["day", "days", 86_400_000],
-  ["hour", "hours", 3_600_000],
-  ["min", "min", 60_000],
-  ["s", "s", 1000],
-  ["ms", "ms", 1],
-];
-
-/** Formats a duration in whole seconds and at most two adjacent units: "42 s", "3 min 20 s", "1 day 23 hours". */
-export function span(ms: number): string {
-  return exactSpan(ms - (ms % 1000), 2);
-}
-
-/** Formats a duration without rounding, unless `maxUnits` drops the smaller units: "1 hour 1 s 500 ms". */
-export function exactSpan(ms: number, maxUnits = timeUnits.length): string {
-  const parts: string[] = [];
-  let restMs = ms;
-  for (const [one, many, unitMs] of timeUnits.filter((unit) => unit[2] <= ms).slice(0, maxUnits)) {
-    if (restMs >= unitMs) parts.push(counted(Math.floor(restMs / unitMs), one, many));
-    restMs %= unitMs;
-  }
-  return parts.join(" ") || "0 s";
-}
-
 /** The Swedish locale writes dates in the order of ISO 8601. */
 const isoDate = new Intl.DateTimeFormat("sv");
 const zoneName = new Intl.DateTimeFormat("en", { timeZoneName: "short" });

@@ -1,6 +1,7 @@
 import type { RenderableProps } from "preact";
 import { useMemo } from "preact/hooks";
-import { exactTime, span } from "./format.js";
+import { formatDuration } from "../../lib/duration.js";
+import { exactTime } from "./format.js";
 
 /** A shorter countdown is exact by itself, and usually that of a lease which is about to be renewed. */
 const minDatedMs = 60_000;
@@ -23,5 +24,9 @@ export function Time({ atMs, children }: RenderableProps<{ readonly atMs: number
 /** Shows the rest of a TTL that the node has just reported, and when it expires by the browser's clock. */
 export function TimeLeft({ ms }: { readonly ms: number }) {
   const atMs = useMemo(() => Date.now() + ms, [ms]);
-  return ms < minDatedMs ? <>{span(ms)}</> : <Time atMs={atMs}>{span(ms)}</Time>;
+  return ms < minDatedMs ? (
+    <>{formatDuration(ms)}</>
+  ) : (
+    <Time atMs={atMs}>{formatDuration(ms)}</Time>
+  );
 }

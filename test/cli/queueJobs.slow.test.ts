@@ -59,7 +59,9 @@ async function createJobs(name: string, suffix = ""): Promise<Queue> {
 test("pause and resume change the queue, and list shows a pause after its columns", async () => {
   const queue = new Queue(clerk, "paused");
   await queue.enqueue(1);
-  expect(await outputOf(run("pause", "paused", "--for", "2h"))).toBe("paused, resumes in 2.0 h\n");
+  expect(await outputOf(run("pause", "paused", "--for", "2h"))).toMatch(
+    /^paused, resumes in (2 hours|1 hour 59 min)\n$/,
+  );
   const list = await outputOf(run("list"));
   expect(list).toMatch(/^NAME +WAITING +DELAYED +ACTIVE +DEAD +WORKERS\n/);
   expect(list).toMatch(/^paused +1 +0 +0 +0 +0 +paused, resumes in /m);

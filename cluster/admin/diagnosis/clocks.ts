@@ -70,8 +70,10 @@ function measureSkewMs(clock: ClockOffset, reference: ClockOffset): number {
   return Math.max(0, clock.minMs - reference.maxMs) + Math.min(0, clock.maxMs - reference.minMs);
 }
 
-/** Formats a skew, for example as "3.0 h ahead of". */
+/** Formats a skew, for example as "3 hours ahead of". */
 function describeSkew(clock: ClockOffset, reference: ClockOffset): string {
   const skewMs = measureSkewMs(clock, reference);
-  return `${formatDuration(Math.abs(skewMs))} ${skewMs > 0 ? "ahead of" : "behind"}`;
+  // The measurement falls short by the latency, which must not turn 3 hours into "2 hours 59 min".
+  const roundedMs = Math.round(Math.abs(skewMs) / 1000) * 1000;
+  return `${formatDuration(roundedMs)} ${skewMs > 0 ? "ahead of" : "behind"}`;
 }

@@ -1,8 +1,9 @@
 import type { Forecasts, Overview, TimelineResponse } from "../../../cluster/admin/apiTypes.js";
+import { formatDuration } from "../../../lib/duration.js";
 import { type PollResult, usePolled } from "../api.js";
 import { Card } from "../card.js";
 import { WithCommands } from "../command.js";
-import { clockTime, span } from "../format.js";
+import { clockTime } from "../format.js";
 import type { Live } from "../live.js";
 import { describeStaleCause } from "../notices.js";
 import { OtherNodes } from "../otherNodes.js";
@@ -86,7 +87,7 @@ function ForecastList({ overview: { nowMs, nodes, leader } }: { readonly overvie
           Nothing is expected within {soonDays} days.{" "}
           {next && (
             <>
-              {next.what} <Time atMs={next.atMs}>in {span(next.leftMs)}</Time>.
+              {next.what} <Time atMs={next.atMs}>in {formatDuration(next.leftMs)}</Time>.
             </>
           )}
         </p>
@@ -100,7 +101,7 @@ function ForecastList({ overview: { nowMs, nodes, leader } }: { readonly overvie
                 <b class="trouble">now</b>
               ) : (
                 <span class="quiet">
-                  <Time atMs={atMs}>in {span(leftMs)}</Time>
+                  <Time atMs={atMs}>in {formatDuration(leftMs)}</Time>
                 </span>
               )}
               <div>

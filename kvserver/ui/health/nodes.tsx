@@ -1,6 +1,7 @@
 import type { Finding, NodeView, Overview } from "../../../cluster/admin/apiTypes.js";
+import { formatDuration } from "../../../lib/duration.js";
 import { Card } from "../card.js";
-import { bytes, count, latency, span } from "../format.js";
+import { bytes, count, latency } from "../format.js";
 import { Icon } from "../icon.js";
 import { Table } from "../table.js";
 import { Time } from "../time.js";
@@ -38,7 +39,7 @@ export function Nodes({ overview }: { readonly overview: Overview }) {
             bytes(node.diskFreeBytes),
             bytes(node.memoryBytes),
             node.startedMs !== null ? (
-              <Time atMs={node.startedMs}>{span(nowMs - node.startedMs)}</Time>
+              <Time atMs={node.startedMs}>{formatDuration(nowMs - node.startedMs)}</Time>
             ) : (
               "–"
             ),

@@ -1,4 +1,5 @@
 import type { RenderableProps } from "preact";
+import { formatDuration } from "../../../lib/duration.js";
 import { getQueueCommand } from "../../api/admin/queueCommand.js";
 import type {
   ActiveJobView,
@@ -12,7 +13,7 @@ import type {
 import { usePolled } from "../api.js";
 import { Card } from "../card.js";
 import { Command } from "../command.js";
-import { count, counted, span } from "../format.js";
+import { count, counted } from "../format.js";
 import { PausedList } from "../pausedList.js";
 import { useSavedScroll } from "../place.js";
 import { RequestStatus } from "../requestFailure.js";
@@ -112,7 +113,11 @@ function toQueueRow(queue: QueueView, nowMs: number) {
       {counted(workers, "worker")}
     </span>,
     count(waiting),
-    oldestDueMs === null ? "–" : <Time atMs={oldestDueMs}>{span(nowMs - oldestDueMs)}</Time>,
+    oldestDueMs === null ? (
+      "–"
+    ) : (
+      <Time atMs={oldestDueMs}>{formatDuration(nowMs - oldestDueMs)}</Time>
+    ),
     count(active),
     count(delayed),
     <span class={dead > 0 ? "badge critical" : ""}>{count(dead)}</span>,
@@ -167,7 +172,11 @@ function toActiveJobRow(job: ActiveJobView, nowMs: number) {
     </>,
     host ?? "–",
     pid ?? "–",
-    startedMs === null ? "–" : <Time atMs={startedMs}>{span(nowMs - startedMs)} ago</Time>,
+    startedMs === null ? (
+      "–"
+    ) : (
+      <Time atMs={startedMs}>{formatDuration(nowMs - startedMs)} ago</Time>
+    ),
   ];
   return { key: id, cells };
 }
@@ -190,7 +199,7 @@ function toScheduleRow(schedule: ScheduleView, nowMs: number) {
     <>
       <code>{expression ?? "(corrupt record)"}</code> <small>{timeZone}</small>
     </>,
-    lastMs === null ? "–" : <Time atMs={lastMs}>{span(nowMs - lastMs)} ago</Time>,
+    lastMs === null ? "–" : <Time atMs={lastMs}>{formatDuration(nowMs - lastMs)} ago</Time>,
     <span class={hasFailed ? "badge critical" : ""}>{status ?? "–"}</span>,
     nextMs === null ? "–" : <Time atMs={nextMs}>{formatNextRun(nextMs - nowMs)}</Time>,
   ];
@@ -198,8 +207,8 @@ function toScheduleRow(schedule: ScheduleView, nowMs: number) {
 }
 
 function formatNextRun(leftMs: number) {
-  if (leftMs > -overdueAfterMs) return `in ${span(leftMs)}`;
-  return <span class="badge warning">{span(-leftMs)} late</span>;
+  if (leftMs > -overdueAfterMs) return `in ${formatDuration(leftMs)}`;
+  return <span class="badge warning">{formatDuration(-leftMs)} late</span>;
 }
 
 function DeadLetters({ queue, nowMs }: { readonly queue: QueueView; readonly nowMs: number }) {
@@ -221,7 +230,7 @@ function DeadLetters({ queue, nowMs }: { readonly queue: QueueView; readonly now
       message={message}
     >
       <p class="quiet">
-        It failed <Time atMs={failedMs}>{span(nowMs - failedMs)} ago</Time>, in attempt{" "}
+        It failed <Time atMs={failedMs}>{formatDuration(nowMs - failedMs)} ago</Time>, in attempt{" "}
         {count(attempts)}. To retry it:
         <Command {...getQueueCommand("retry", queue, { id })} />
       </p>

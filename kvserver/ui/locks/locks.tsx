@@ -1,3 +1,4 @@
+import { formatDuration, formatExactDuration } from "../../../lib/duration.js";
 import {
   maxListed,
   type LeaseList,
@@ -6,7 +7,7 @@ import {
 } from "../../api/admin/storeApiTypes.js";
 import { usePolled } from "../api.js";
 import { Card } from "../card.js";
-import { count, exactSpan, span } from "../format.js";
+import { count } from "../format.js";
 import { useSavedScroll } from "../place.js";
 import { RequestStatus } from "../requestFailure.js";
 import { linkTo } from "../route.js";
@@ -77,7 +78,7 @@ export function Locks({ isStale }: { readonly isStale: boolean }) {
                   <small class="line">lease {lease.id}</small>
                 </>,
                 ...getOwnerCell(lease),
-                `${holder.isOlder ? "≥ " : ""}${span(holder.ageMs)}`,
+                `${holder.isOlder ? "≥ " : ""}${formatDuration(holder.ageMs)}`,
                 count(waiting + 1),
                 count(holder.token),
                 formatTimeLeft(lease),
@@ -95,7 +96,7 @@ export function Locks({ isStale }: { readonly isStale: boolean }) {
               renderKeys(lease),
               <code>{lease.id}</code>,
               ...getOwnerCell(lease),
-              exactSpan(lease.ttlMs),
+              formatExactDuration(lease.ttlMs),
               formatTimeLeft(lease),
             ],
           }))}

@@ -27,15 +27,15 @@ test("the retention policy takes effect at once, is reported, and survives a res
   const { revision } = await clerk.put("key", "first");
   for (let i = 0; i < 5; i++) await clerk.put("key", new Uint8Array(KiB));
   expect(await outputOf(runInTerminal(history, [...file, "--max-age", "2h"]))).toBe(
-    "The history is retained for 2.0 h, up to 1.0 GiB.\n",
+    "The history is retained for 2 hours, up to 1.0 GiB.\n",
   );
   expect(await clerk.get("key", { revision })).toBe("first");
   await outputOf(runInTerminal(history, [...file, "--max-bytes", "3KiB"]));
   await expect(clerk.get("key", { revision })).rejects.toMatchObject({ code: "COMPACTED" });
   const { out } = await runInTerminal(doctor, file);
-  expect(out).toMatch(/^History: at least .* of 2.0 h, 2.2 KiB of 3.0 KiB, from revision 6$/m);
+  expect(out).toMatch(/^History: at least .* of 2 hours, 2.2 KiB of 3.0 KiB, from revision 6$/m);
   expect(out).toMatch(
-    /^warning: The history reaches back at least .*, but may fall short of 2.0 h$/m,
+    /^warning: The history reaches back at least .*, but may fall short of 2 hours$/m,
   );
   await cluster.restartAll();
   expect(await clerk.setRetention({})).toEqual({ maxAgeMs: 7_200_000, maxBytes: 3 * KiB });
@@ -46,18 +46,18 @@ test("the retention policy takes effect at once, is reported, and survives a res
 });
 
 test.for([
-  ["--max-bytes", "2GiB", "for up to 60.0 min, up to 2.0 GiB"],
-  ["--max-age", "1h", "for 60.0 min, up to 1.0 GiB"],
+  ["--max-bytes", "2GiB", "for up to 1 hour, up to 2.0 GiB"],
+  ["--max-age", "1h", "for 1 hour, up to 1.0 GiB"],
 ] as const)(
   "the initial hour is not promised, and %s does not shorten it",
   async ([flag, value, policy]) => {
     const file = ["-f", (await startNodes(1)).nodesFile];
     expect(await outputOf(runInTerminal(history, file))).toBe(
-      "The history is retained for up to 60.0 min, up to 1.0 GiB.\n" +
+      "The history is retained for up to 1 hour, up to 1.0 GiB.\n" +
         "Revisions older than five minutes are retained only up to 64.0 MiB, until a limit is set.\n",
     );
     expect((await runInTerminal(doctor, file)).out).toMatch(
-      /^History: .* of up to 60.0 min, .* of 1.0 GiB \(64.0 MiB beyond 5 min\),/m,
+      /^History: .* of up to 1 hour, .* of 1.0 GiB \(64.0 MiB beyond 5 min\),/m,
     );
     expect(await outputOf(runInTerminal(history, [...file, flag, value]))).toBe(
       `The history is retained ${policy}.\n`,
@@ -81,14 +81,14 @@ test.for([
     };
     await clerk.put("key", "value");
     expect(await findShort(4)).toBe(
-      "The history reaches back at least 4.0 min, but may fall short of 5.0 min",
+      "The history reaches back at least 4 min, but may fall short of 5 min",
     );
     expect(await findShort(6)).toBeUndefined();
     await clerk.setRetention({ maxBytes: 256 * MiB });
     expect(await findShort(6)).toBeUndefined();
     await clerk.setRetention({ maxAgeMs: 3_600_000 });
     expect(await findShort(6)).toBe(
-      "The history reaches back at least 6.0 min, but may fall short of 60.0 min",
+      "The history reaches back at least 6 min, but may fall short of 1 hour",
     );
   },
 );
@@ -202,7 +202,7 @@ test("where etcd clients are served, only its size limits the history by default
   const { out } = await runInTerminal(doctor, file);
   expect(out).toMatch(/^History: at least [\d.]+ \w+, 2.2 KiB of 3.0 KiB/m);
   expect(out).toMatch(
-    /^warning: The history reaches back at least .*, but may fall short of 5.0 min$/m,
+    /^warning: The history reaches back at least .*, but may fall short of 5 min$/m,
   );
   await cluster.restartAll();
   expect(await clerk.setRetention({})).toMatchObject({ maxAgeMs: Infinity });

@@ -91,7 +91,7 @@ export function keyView(parameters: URLSearchParams): KeyView | null {
       { revision: 18_100_201, value: null, isTruncated: false },
     ],
     historyFloor: 18_100_000,
-    historyReach: "The history reaches back to revision 18,100,000, at least 5.0 min ago.",
+    historyReach: "The history reaches back to revision 18,100,000, at least 5 min ago.",
   };
 }
 

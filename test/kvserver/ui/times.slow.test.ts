@@ -1,7 +1,6 @@
 import type { Server } from "node:http";
 import type { Browser, Page } from "playwright-core";
 import { afterAll, afterEach, beforeAll, describe, expect, test } from "vitest";
-import { span } from "../../../kvserver/ui/format.js";
 import { listenOnLoopback } from "../../support/listen.js";
 import { chromiumPath, openPage, startBrowser } from "./browser.js";
 import { jobs, keyView, leases } from "./recordedStore.js";
@@ -12,18 +11,6 @@ const nowMs = Date.parse("2030-03-01T12:00:00Z");
 
 const getCell = (page: Page, column: string) =>
   page.locator(`td[data-column="${column}"]`).last().innerText();
-
-test.each([
-  [-5, "0 s"],
-  [59_999, "59 s"],
-  [119_000, "1 min 59 s"],
-  [2 * hourMs, "2 hours"],
-  [47 * hourMs, "1 day 23 hours"],
-  [24 * hourMs + 60_000, "1 day"],
-  [729 * 24 * hourMs, "1 year 364 days"],
-])("%d ms are displayed as %s", (ms, text) => {
-  expect(span(ms)).toBe(text);
-});
 
 describe.skipIf(chromiumPath === null)("times in the admin UI", () => {
   let server: Server;

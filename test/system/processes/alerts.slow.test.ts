@@ -108,8 +108,10 @@ test.skipIf(!hasPromtool)("clock skew, a version mismatch and a stalled watcher"
   const alerts = ["MprpcClockSkew", "MprpcMixedVersions", "MprpcWatcherStalled"];
   await expectAlerts(cluster.adminUrl(0), alerts);
   const { findings } = diagnose(await clerk.status(), Date.now());
-  expect(findings.map(({ what }) => what)).toContain(
-    "The clock of node 2 is 3.0 h ahead of the other nodes",
+  expect(findings.map(({ what }) => what)).toContainEqual(
+    expect.stringMatching(
+      /^The clock of node 2 is (3 hours|2 hours 59 min) ahead of the other nodes$/,
+    ),
   );
 });
 

@@ -26,20 +26,20 @@ function findSkew(...offsets: readonly (number | readonly [number, number])[]) {
 
 describe("clock skew", () => {
   it("blames the same node, whichever clock measures it", () => {
-    const expected = [[2, "The clock of node 2 is 3.0 h ahead of the other nodes"]];
+    const expected = [[2, "The clock of node 2 is 3 hours ahead of the other nodes"]];
     expect(findSkew(0, 20, 3 * hourMs)).toEqual(expected);
     expect(findSkew(-3 * hourMs, -3 * hourMs, 0)).toEqual(expected);
     expect(findSkew(hourMs, hourMs, 4 * hourMs)).toEqual(expected);
   });
 
   it("blames no node without a majority", () => {
-    const expected = [[undefined, "The clock of node 1 is 3.0 h behind that of node 0"]];
+    const expected = [[undefined, "The clock of node 1 is 3 hours behind that of node 0"]];
     expect(findSkew(0, -3 * hourMs)).toEqual(expected);
     expect(findSkew(3 * hourMs, 0, 9 * hourMs)).toEqual(expected);
   });
 
   it("is reported between the cluster and this machine", () => {
-    const expected = [[undefined, "The cluster's clock is 3.0 h ahead of this machine's"]];
+    const expected = [[undefined, "The cluster's clock is 3 hours ahead of this machine's"]];
     expect(findSkew(3 * hourMs)).toEqual(expected);
     expect(findSkew(3 * hourMs, 3 * hourMs, 3 * hourMs)).toEqual(expected);
   });

@@ -400,7 +400,7 @@ test("doctor mentions a pause, and does not blame workers for it or for a rate l
     const out = await outputOf(runInTerminal(doctor, [], { env }));
     expect(out.match(/(?<=^note: ).*/gm)).toEqual([
       expect.stringMatching(
-        /^Queue "hooks" is paused for another [\d.]+ min\. To resume it: npx mprpc-raft queue resume hooks$/,
+        /^Queue "hooks" is paused for another \d+ min( \d+ s)?\. To resume it: npx mprpc-raft queue resume hooks$/,
       ),
       'Queue "mail" in namespace "shop/" is paused, with 1 waiting job. To resume it: npx mprpc-raft queue resume --namespace shop/ mail',
     ]);
