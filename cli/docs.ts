@@ -4,14 +4,21 @@ import { readdirSync, readFileSync } from "node:fs";
 import path from "node:path";
 import { findSimilarNames } from "../lib/similarNames.js";
 import { exitCodes, UsageError, type Command } from "./commandLine.js";
-import { listApiEntries, listSections, toAnchor, type Section } from "./docs/sections.js";
+import {
+  findHeadings,
+  getTitle,
+  listApiEntries,
+  listSections,
+  toAnchor,
+  type Section,
+} from "./docs/sections.js";
 import { resolvePackageFile } from "./packageFile.js";
 
 const description = `Prints a page of the documentation as Markdown, or one of its sections. Without
 PAGE, lists the pages and shows where they are installed. SECTION is a heading,
 as in "npx mprpc-raft docs cluster exit-codes". PAGE may also be a link from a
 guide, such as cluster.md#exit-codes, or a name from the API, such as startNode,
-Job.commit or enqueue.`;
+Job.commit or enqueue. Any other words are searched for in the headings.`;
 
 const notes = `Exit codes: 0 success; 2 usage error.`;
 
@@ -30,9 +37,7 @@ export const command: Command = {
     const directory = resolvePackageFile("docs");
     const pages = readPages(directory);
     if (name === undefined) {
-      const list = [...pages].map(
-        ([each, text]) => `  ${each.padEnd(30)} ${/^# (.*)/m.exec(text)?.[1] ?? ""}\n`,
-      );
+      const list = [...pages].map(([each, text]) => `  ${each.padEnd(30)} ${getTitle(text)}\n`);
       const hint = 'To get started, run "npx mprpc-raft docs tutorial".';
       await terminal.writeOut(`Pages in ${directory}:\n\n${list.join("")}\n${hint}\n`);
       return exitCodes.done;
@@ -49,7 +54,8 @@ function findText(pages: ReadonlyMap<string, string>, name: string, section?: st
   if (page === undefined) {
     const entries = listApiEntries(api);
     const wanted = section === undefined ? name : `${name}.${section}`;
-    const text = findApiText(entries, wanted);
+    const prose = [...pages].filter(([each, text]) => text !== api && each !== "changelog");
+    const text = findApiText(entries, wanted) ?? searchHeadings(prose, wanted);
     if (text !== undefined) return text;
     const names = [...pages.keys(), ...entries.map((entry) => entry.name)];
     const advice = suggest(wanted, names) ?? '"npx mprpc-raft docs" lists the pages';
@@ -62,7 +68,8 @@ function findText(pages: ReadonlyMap<string, string>, name: string, section?: st
   const text =
     (isApi ? findApiText(sections, section) : undefined) ??
     sections.find((each) => each.name === section)?.text ??
-    sections.find((each) => toAnchor(each.name) === toAnchor(section))?.text;
+    sections.find((each) => toAnchor(each.name) === toAnchor(section))?.text ??
+    (isApi ? undefined : searchHeadings([[name, page]], section));
   if (text !== undefined) return text;
   const names = sections.map((each) => (isApi ? each.name : toAnchor(each.name)));
   const advice = suggest(section, names) ?? `"npx mprpc-raft docs ${name}" prints the whole page`;
@@ -82,6 +89,22 @@ function findApiText(entries: readonly Section[], wanted: string): string | unde
   const names = [...new Set(found.map(({ name }) => name))];
   const list = names.map((name) => `  ${name}\n`).join("");
   return `Several entries have this name:\n\n${list}\nTo print one, run "npx mprpc-raft docs ${names[0]}".\n`;
+}
+
+/** Returns the section whose heading has the words of `query`, or a list of commands if there are several. */
+function searchHeadings(
+  pages: readonly (readonly [name: string, text: string])[],
+  query: string,
+): string | undefined {
+  const found = pages.flatMap(([page, whole]) =>
+    findHeadings(whole, query).map(({ name, text }) => ({
+      operands: text === whole ? page : `${page} ${toAnchor(name)}`,
+      text,
+    })),
+  );
+  if (found.length <= 1) return found[0]?.text;
+  const commands = new Set(found.map(({ operands }) => `  npx mprpc-raft docs ${operands}\n`));
+  return `Several headings match:\n\n${[...commands].join("")}`;
 }
 
 function suggest(wanted: string, names: readonly string[]): string | undefined {

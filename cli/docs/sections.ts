@@ -18,6 +18,23 @@ export function listSections(page: string): Section[] {
   });
 }
 
+export function getTitle(page: string): string {
+  return /^# (.*)/m.exec(page)?.[1] ?? "";
+}
+
+/** Returns the sections, and the page itself, in whose heading each word of `query` starts a word. */
+export function findHeadings(page: string, query: string): Section[] {
+  const wanted = toWords(query);
+  if (wanted.length === 0) return [];
+  return [{ name: getTitle(page), text: page }, ...listSections(page)].filter(({ name }) =>
+    wanted.every((start) => toWords(name).some((word) => word.startsWith(start))),
+  );
+}
+
+function toWords(text: string): string[] {
+  return text.toLowerCase().match(/[\p{L}\p{N}]+/gu) ?? [];
+}
+
 /** Matches a list item that starts with a name in backticks, with its indented lines. */
 const memberPattern = /^- `+ ?(\w+).*\n(?:\n* {2}.*\n)*/gm;
 

@@ -1,5 +1,8 @@
+import { readdirSync, readFileSync } from "node:fs";
 import { expect, test } from "vitest";
 import { command } from "../../cli/docs.js";
+import { toAnchor } from "../../cli/docs/sections.js";
+import { findingIds, getDocsCommand } from "../../lib/findings.js";
 import { outputOf, runInTerminal } from "../support/terminal.js";
 
 const docs = (...args: string[]) => outputOf(runInTerminal(command, args));
@@ -44,12 +47,49 @@ test("prints each entry of a shared name, or lists them if there are many", asyn
   expect(await docs(/"npx mprpc-raft docs (.*)"/.exec(list)![1]!)).toMatch(/^#### \w+\.timeoutMs/);
 });
 
+test("prints the only section whose heading has the words", async () => {
+  const section = await docs("backup", "restoring-one-prefix");
+  expect(await docs("Prefix restor")).toBe(section);
+  expect(await docs("backup", "one prefix")).toBe(section);
+});
+
+test("lists a command for each of several headings that have the words", async () => {
+  const list = await docs("rate limit");
+  expect(list).toContain("  npx mprpc-raft docs recipes rate-limits\n");
+  expect(await docs("rate", "limit")).toBe(list);
+  for (const [operands] of list.matchAll(/(?<=mprpc-raft docs ).*/g))
+    expect(await docs(...operands.split(" "))).toMatch(/^#.*rate.limit/i);
+});
+
+test("every command that the source cites names a page, and exactly one of its headings", async () => {
+  const folders = "clerk cli cluster config embed examples kvserver lib proto raft rpc".split(" ");
+  const files = folders.flatMap((folder) =>
+    readdirSync(folder, { recursive: true, encoding: "utf8" }).map((file) => `${folder}/${file}`),
+  );
+  const texts = files
+    .filter((file) => /\.(tsx?|proto|sh|yaml)$/.test(file))
+    .map((file) => readFileSync(file, "utf8"));
+  const source = [...texts, ...findingIds.map((id) => `"${getDocsCommand(id)}"`)].join("\n");
+  // A help text may wrap a command.
+  const cited = new Set(source.match(/(?<=mprpc-raft\s+docs\s+)[\w/-]+(\s+[\w-]+)?(?=\\?["`])/g));
+  expect(cited.size).toBeGreaterThan(findingIds.length + 20);
+  const pages = await docs();
+  for (const operands of cited) {
+    const [page, section] = operands.split(/\s+/);
+    expect.soft(pages).toContain(`\n  ${page} `);
+    if (section === undefined) continue;
+    const { out } = await runInTerminal(command, [page!, section]);
+    expect.soft(toAnchor(/^#+ (.*)/.exec(out)?.[1] ?? ""), operands).toBe(section);
+  }
+});
+
 test.each([
   [["enqeue"], "did you mean Queue.enqueue"],
   [["api", "enqeue"], "did you mean Queue.enqueue"],
   [["Clerk.putIfAbsent"], "did you mean Namespace.putIfAbsent"],
   [["tutoral"], "did you mean tutorial"],
-  [["cluster", "exit"], "did you mean exit-codes"],
+  [["cluster", "exit-kodes"], "did you mean exit-codes"],
+  [["?"], "unknown page"],
   [["zzz"], '"npx mprpc-raft docs" lists the pages'],
   [["api", "zzz"], '"npx mprpc-raft docs api" prints the whole page'],
   [["api", "e"], "unknown section"],
