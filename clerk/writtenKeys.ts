@@ -5,7 +5,10 @@ import type { Init } from "../proto/keyValueCodecs.js";
 /** What a transaction's operations so far say about a key. It is conditional if they may or may not be skipped. */
 export type Presence = "unchanged" | "present" | "absent" | "conditional";
 
-/** An index of a transaction's writes. Few transactions need one, so each query first catches up with the operations. */
+/**
+ * An index of a transaction's writes. Few transactions need one, so each query first catches up with the operations.
+ * Unlike `OwnWrites`, it accepts reads, appends and nested `ifAbsent`s, and needs no stored entry to answer.
+ */
 export class WrittenKeys {
   readonly #operations: readonly Init<KvOperation>[];
   /** The positions of the operations that write a key by name, by its Latin-1 text. */

@@ -1,9 +1,9 @@
-import { expect, onTestFinished, test, vi } from "vitest";
+import { setTimeout as sleep } from "node:timers/promises";
+import { expect, test } from "vitest";
 import type { Clerk } from "../../../clerk/index.js";
-import { Namespace } from "../../../clerk/namespace.js";
 import { register } from "../../../clerk/recipes/index.js";
 import { eventually } from "../../support/eventually.js";
-import { connectFragile, startCluster } from "./support.js";
+import { collectErrors, connectFragile, startCluster } from "./support.js";
 
 const day = 86_400_000;
 const writes: [name: string, write: (clerk: Clerk) => Promise<unknown>, stored: string][] = [
@@ -12,6 +12,11 @@ const writes: [name: string, write: (clerk: Clerk) => Promise<unknown>, stored: 
   ["a put with a TTL", (clerk) => clerk.put("me", "2", { ttlMs: day }), "2"],
   ["a touch", (clerk) => clerk.touch("me", day), "1"],
 ];
+
+/** Gives a registration of this Clerk many round trips in which to react to what has happened so far. */
+async function settle(clerk: Clerk): Promise<void> {
+  for (let count = 0; count < 20; count++) await clerk.put("elsewhere", "", { timeoutMs: 30_000 });
+}
 
 test.each(writes)(
   "after %s, a key keeps its value and dies with its process",
@@ -51,25 +56,19 @@ test("two registrations of one key don't fight over it", async () => {
   const clerk = (await startCluster()).clerk();
   const older = await register(clerk, "me", "older");
   await register(clerk, "me", "newer");
-  for (let count = 0; count < 20; count++) await clerk.put("elsewhere", "");
+  await settle(clerk);
   await older.stop();
   expect(await clerk.getEntry("me")).toMatchObject({ value: "newer", version: 2 });
 });
 
 test("a superseded registration neither attaches nor deletes its successor's key", async () => {
   const clerk = (await startCluster()).clerk();
-  const watch = vi.spyOn(Namespace.prototype, "watch");
-  onTestFinished(() => watch.mockRestore());
-  let handled = 0;
-  watch.mockImplementationOnce(function (this: Namespace, key, options) {
-    return this.watch(key, { ...options, onProgress: (revision) => (handled = revision) });
-  });
   const older = await register(clerk, "me", "older");
+  await settle(clerk);
+  await clerk.put("me", "newer", { lease: await clerk.lease() });
   // This successor is slow to attach its key again.
-  for (const options of [{ lease: await clerk.lease() }, {}]) {
-    const { revision } = await clerk.put("me", "newer", options);
-    await eventually("the event", async () => handled >= revision);
-  }
+  await clerk.put("me", "newer");
+  await settle(clerk);
   await older.stop();
   expect(await clerk.getEntry("me")).toMatchObject({ value: "newer", lease: undefined });
 });
@@ -85,23 +84,30 @@ test("a registration holds its key again once its successor has stopped", async 
 });
 
 test("a registration is not superseded by its own previous lease", async () => {
-  const clerk = (await startCluster()).clerk();
-  // The first lease outlives its revocation, as it does if that request is lost.
-  const first = await clerk.lease();
-  vi.spyOn(first, "revoke").mockResolvedValue();
-  vi.spyOn(clerk, "lease").mockResolvedValueOnce(first);
-  const watch = vi.spyOn(Namespace.prototype, "watch");
-  onTestFinished(() => watch.mockRestore());
-  const restarted = new Promise((onProgress) => {
-    watch.mockImplementationOnce(() => {
-      throw new Error("the watch has failed");
-    });
-    watch.mockImplementationOnce(function (this: Namespace, key, options) {
-      return this.watch(key, { ...options, onProgress });
-    });
+  const cluster = await startCluster();
+  const [fragile, clerk] = [await connectFragile(cluster, { timeoutMs: 300 }), cluster.clerk()];
+  let isFailing = false;
+  // The connection breaks during a repair, so the registration's first lease outlives its revocation.
+  const namespace = fragile.clerk.withCodec({
+    encode(value: string) {
+      if (isFailing) fragile.cut();
+      return value;
+    },
+    decode: String,
   });
-  await register(clerk, "me", "here", { onError() {} });
-  await restarted;
+  const { errors, onError } = collectErrors();
+  await register(namespace, "me", "here", { onError, ttlMs: 600_000, timeoutMs: 30_000 });
+  const { lease } = (await clerk.getEntry("me"))!;
+  isFailing = true;
+  await clerk.delete("me");
+  await eventually("the failed repair", async () => errors.length > 0);
+  isFailing = false;
+  // A write that has timed out may still be applied.
+  await clerk.put("me", "here", { lease });
+  // This timer outlasts the registration's first backoff.
+  await sleep(250);
+  fragile.heal();
+  await settle(fragile.clerk);
   await clerk.put("me", "changed");
   await eventually("the lease", async () => (await clerk.getEntry("me"))?.lease);
   expect(await clerk.get("me")).toBe("changed");
