@@ -1,5 +1,6 @@
 import { accessMutants } from "./accessMutants.js";
 import { adapterMutants } from "./adapterMutants.js";
+import { assertionMutants } from "./assertionMutants.js";
 import { attachMutants } from "./attachMutants.js";
 import { batchMutants } from "./batchMutants.js";
 import { cancelMutants } from "./cancelMutants.js";
@@ -45,6 +46,7 @@ export const mutants: readonly Mutant[] = [
   ...readMutants,
   ...serverMutants,
   ...storeMutants,
+  ...assertionMutants,
   ...requestMutants,
   ...replicaMutants,
   ...attachMutants,

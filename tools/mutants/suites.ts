@@ -60,7 +60,11 @@ const suites: Readonly<Record<Layer, Readonly<Record<SuiteName, readonly string[
   store: {
     seeds: ["test/kvserver/mvcc/slowReaders.slow.test.ts"],
     scenarios: ["test/kvserver/state/"],
-    rules: ["test/kvserver/mvcc/versionedStore.test.ts"],
+    rules: [
+      "test/kvserver/mvcc/versionedStore.test.ts",
+      "test/kvserver/mvcc/assertions.test.ts",
+      "test/kvserver/failedAssertion.test.ts",
+    ],
   },
   requests: {
     ...servers,
