@@ -14,7 +14,7 @@ export const assertionMutants: readonly Mutant[] = [
   },
   {
     name: "store serves after a failed assertion",
-    breaks: "a store that is known to be damaged still serves reads and snapshots",
+    breaks: "a store that is known to be corrupt still serves reads and snapshots",
     layer,
     file: "lib/invariant.ts",
     from: "if (this.#failure !== null) throw this.#failure;",
