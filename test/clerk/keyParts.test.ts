@@ -2,10 +2,11 @@ import fc from "fast-check";
 import { expect, test } from "vitest";
 import { fromKey, toKey } from "../../clerk/index.js";
 
+const escape = (char: string) => `%${Buffer.from(char).toString("hex")}`;
+
 /** The functions that applications have copied from the guide, and stored keys with. Never change them. */
 const guide = {
   toKey(...parts: (string | number)[]): string {
-    const escape = (char: string) => `%${Buffer.from(char).toString("hex")}`;
     const encode = (part: string | number) => {
       if (typeof part === "string") return part.replace(/[\0-%]/g, escape);
       if (Number.isSafeInteger(part) && part >= 0) return `${part}`.padStart(16, "0");
