@@ -13,6 +13,8 @@ export interface Verdicts {
 
 /** Each round parses the whole value, so this keeps the time linear. */
 const maxRounds = 64;
+/** No schema declares this field. */
+const controlName = "mprpc-raft control field";
 
 /**
  * Replaces the fields of `input` at `paths` by a marker that has no JSON type. A schema that knows a field rejects the
@@ -47,7 +49,26 @@ export function classifyFields(input: unknown, paths: readonly Path[], probe: Pr
       if (issues.length === 0 || known.has(path)) open.delete(path);
     }
   }
+  if (known.size > 0 && noticesEveryMarker(input, [...known], probe)) known.clear();
   return { known, unknown };
+}
+
+/**
+ * Whether the schema strips an undeclared field beside `paths`, and yet notices a marker there. It then inspects its
+ * whole input first, as `z.json()` does, so its reaction to a marker proves nothing.
+ */
+function noticesEveryMarker(input: unknown, paths: readonly Path[], probe: Probe): boolean {
+  const probeControls = (create: (path: Path) => unknown): ReturnType<Probe> => {
+    const altered = copyJson(input);
+    for (const path of paths) setAt(altered, path.with(-1, controlName), create(path));
+    return probe(altered);
+  };
+  const plain = probeControls(() => null);
+  if (plain.issues || JSON.stringify(plain.value).includes(controlName)) return false;
+  const returned = new Set<Path>();
+  return (
+    probeControls((path) => createMarker(returned, path)).issues !== undefined || returned.size > 0
+  );
 }
 
 /** Without a prototype, the marker can't be coerced. The probe calls `toJSON` if the schema returns the marker. */

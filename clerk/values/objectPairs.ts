@@ -3,8 +3,10 @@
  * where the schema can't have moved them. Both values are in JSON form.
  */
 
+import { isDeepStrictEqual } from "node:util";
 import {
   copyJson,
+  deleteAt,
   type Field,
   type Fields,
   getAt,
@@ -30,13 +32,17 @@ interface Pairing {
 export function pairObjects(input: unknown, output: unknown, probe: Probe): Pairing {
   const moved: Set<unknown> = findReordered(input, output, probe);
   const pairing = pairByPlace(input, output, moved);
-  // If the schema knows an object that its output lacks, it has renamed that field or that key of a record.
+  // If the output lacks an object on which it depends, the schema has renamed that field or that key of a record.
   const missing = pairing.paired.flatMap((pair) =>
     listStripped(pair).flatMap(([name, value]) => (isObject(value) ? [[...pair.path, name]] : [])),
   );
   const { unknown } = classifyFields(input, missing, probe);
   if (unknown.size === missing.length) return pairing;
-  for (const path of missing) if (!unknown.has(path)) moved.add(getAt(output, path.slice(0, -1)));
+  const suspects = missing.filter((path) => !unknown.has(path));
+  const without = copyJson(input);
+  for (const path of suspects) deleteAt(without, path);
+  if (isDeepStrictEqual(probe(without).value, output)) return pairing;
+  for (const path of suspects) moved.add(getAt(output, path.slice(0, -1)));
   return pairByPlace(input, output, moved);
 }
 

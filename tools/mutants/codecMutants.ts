@@ -113,6 +113,14 @@ export const codecMutants: readonly Mutant[] = [
     to: "if (true)",
   },
   {
+    name: "an update trusts a schema that rejects every marker",
+    breaks: "sorted items lose their unknown fields under z.json()",
+    layer: "clerk",
+    file: "clerk/values/knownFields.ts",
+    from: "known.clear();",
+    to: ";",
+  },
+  {
     name: "an update writes objects that the schema moved while reading",
     breaks: "sorted items lose their unknown fields",
     layer: "clerk",
