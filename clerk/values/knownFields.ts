@@ -60,7 +60,7 @@ export function classifyFields(input: unknown, paths: readonly Path[], probe: Pr
 function noticesEveryMarker(input: unknown, paths: readonly Path[], probe: Probe): boolean {
   const probeControls = (create: (path: Path) => unknown): ReturnType<Probe> => {
     const altered = copyJson(input);
-    for (const path of paths) setAt(altered, path.with(-1, controlName), create(path));
+    for (const path of paths) setAt(altered, [...path.slice(0, -1), controlName], create(path));
     return probe(altered);
   };
   const plain = probeControls(() => null);

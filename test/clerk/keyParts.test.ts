@@ -3,15 +3,15 @@ import { expect, test } from "vitest";
 import { fromKey, toKey } from "../../clerk/index.js";
 
 const escape = (char: string) => `%${Buffer.from(char).toString("hex")}`;
+const encode = (part: string | number) => {
+  if (typeof part === "string") return part.replace(/[\0-%]/g, escape);
+  if (Number.isSafeInteger(part) && part >= 0) return `${part}`.padStart(16, "0");
+  throw new RangeError(`expected a string or a non-negative integer, not ${part}`);
+};
 
 /** The functions that applications have copied from the guide, and stored keys with. Never change them. */
 const guide = {
   toKey(...parts: (string | number)[]): string {
-    const encode = (part: string | number) => {
-      if (typeof part === "string") return part.replace(/[\0-%]/g, escape);
-      if (Number.isSafeInteger(part) && part >= 0) return `${part}`.padStart(16, "0");
-      throw new RangeError(`expected a string or a non-negative integer, not ${part}`);
-    };
     return parts.map((part) => `${encode(part)}#`).join("");
   },
   fromKey: (key: string) => key.split("#").slice(0, -1).map(decodeURIComponent),
