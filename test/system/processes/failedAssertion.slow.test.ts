@@ -38,3 +38,21 @@ test.each(Object.entries(requests))(
     expect(node!.errors.split("stopped:")).toHaveLength(2);
   },
 );
+
+test("another exception during that exit is printed, and keeps the exit code", async () => {
+  const cluster = await createProcesses(1);
+  cluster.nodeFlags = createPatchFlags(`
+    SkipList.prototype.append = function plantedBug() {
+      queueMicrotask(() => { throw new Error("a second bug"); });
+      this.invariants.check(false, "planted");
+    };`);
+  cluster.start(0);
+  await cluster.client.put("k", "v");
+  const caller = new AbortController();
+  cluster.client.append("k", "w", { signal: caller.signal }).catch(() => {});
+  await eventually("the exit", async () => cluster.exits.length > 0);
+  caller.abort();
+  const [node] = cluster.exits;
+  expect(await node!.exited).toEqual({ code: 70, signal: null });
+  expect(node!.errors).toContain("a second bug");
+});
