@@ -104,26 +104,24 @@ function Matches({ page, place, selected }: EntriesProps) {
   return (
     <>
       {isEmpty && <p class="quiet">No readable keys with this prefix.</p>}
-      {mayNameDeletedKey(page, place) && <HistoryLink name={page.prefix} place={place} />}
+      {!place.after && <HistoryLink page={page} place={place} />}
       {!isEmpty && <Entries page={page} place={place} selected={selected} />}
-      {isEmpty && hasOtherReading && <UnescapedMatches prefix={unescaped} selected={selected} />}
+      {hasOtherReading && (
+        <UnescapedMatches prefix={unescaped} selected={selected} listsKeys={isEmpty} />
+      )}
     </>
   );
 }
 
-/** The key that equals the prefix would be listed first. A folder that has keys is not taken for a key. */
-function mayNameDeletedKey({ prefix, entries: [first] }: KeyPage, { after }: Place): boolean {
-  if (prefix === "" || after || first?.name === prefix) return false;
-  return first === undefined || !keyDelimiters.some((it) => prefix.endsWith(it));
-}
-
-function HistoryLink({ name, place }: { readonly name: string; readonly place: Place }) {
+/** Any prefix may be the name of a deleted key, unless that key exists, and so is listed first. */
+function HistoryLink({ page: { prefix, entries }, place }: Omit<EntriesProps, "selected">) {
   useLayoutEffect(focusAwaitedList, []);
+  if (prefix === "" || entries[0]?.name === prefix) return null;
   return (
     <p class="quiet unlisted">
-      Looking for a deleted key?{" "}
+      Is this the name of a deleted key?{" "}
       <a href={linkTo("keys", { ...place, key: place.prefix })}>
-        Show the history of <code>{name}</code>
+        Show the history of <code>{prefix}</code>
       </a>
     </p>
   );
@@ -132,21 +130,28 @@ function HistoryLink({ name, place }: { readonly name: string; readonly place: P
 interface UnescapedMatchesProps {
   readonly prefix: string;
   readonly selected: string | null;
+  /** False if keys match the search as it was typed. */
+  readonly listsKeys: boolean;
 }
 
-/** In a search, \x64 first stands for itself, as in C:\x64. If no key matches, this lists those that have the byte. */
-function UnescapedMatches({ prefix, selected }: UnescapedMatchesProps) {
+/** In a search, \x64 first stands for itself, as in C:\x64. This shows what matches if it stands for a byte. */
+function UnescapedMatches({ prefix, selected, listsKeys }: UnescapedMatchesProps) {
   const { value: page, error } = usePolled<KeyPage>(`api/keys?prefix=${prefix}`, pollMs);
+  if (page === null) return <RequestStatus value={page} error={error} />;
+  const place = { prefix, after: null };
   return (
     <>
       <RequestStatus value={page} error={error} />
-      {page && page.entries.length > 0 && (
-        <>
-          <p class="quiet">
-            With each \xNN as a byte, the prefix is <code>{page.prefix}</code>:
-          </p>
-          <Entries page={page} place={{ prefix, after: null }} selected={selected} />
-        </>
+      <p class="quiet">
+        With each \xNN as a byte, the prefix is{" "}
+        <a href={linkTo("keys", place)}>
+          <code>{page.prefix}</code>
+        </a>
+        .
+      </p>
+      <HistoryLink page={page} place={place} />
+      {listsKeys && page.entries.length > 0 && (
+        <Entries page={page} place={place} selected={selected} />
       )}
     </>
   );

@@ -7,7 +7,8 @@ import {
 } from "../../api/admin/storeApiTypes.js";
 import { usePolled } from "../api.js";
 import { Card } from "../card.js";
-import { count } from "../format.js";
+import { count, counted } from "../format.js";
+import { encodeKey } from "../keys/base64.js";
 import { useSavedScroll } from "../place.js";
 import { RequestStatus } from "../requestFailure.js";
 import { linkTo } from "../route.js";
@@ -79,7 +80,12 @@ export function Locks({ isStale }: { readonly isStale: boolean }) {
                 </>,
                 ...getOwnerCell(lease),
                 `${holder.isOlder ? "≥ " : ""}${formatDuration(holder.ageMs)}`,
-                count(waiting + 1),
+                <a
+                  href={linkTo("keys", { prefix: encodeKey(`${name}/`) })}
+                  aria-label={`Show the keys of ${counted(waiting + 1, "contender")}`}
+                >
+                  {count(waiting + 1)}
+                </a>,
                 count(holder.token),
                 formatTimeLeft(lease),
               ],

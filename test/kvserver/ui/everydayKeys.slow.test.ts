@@ -67,6 +67,21 @@ describe.skipIf(chromiumPath === null)("everyday work with keys and locks", () =
     expect(await page.getByText("Show the history").count()).toBe(0);
   });
 
+  test.each([
+    { typed: "order/", key: "order/", live: "order/1", name: "order/" },
+    { typed: "\\xff\\x41", key: "\xffA", live: "other", name: "\\xffA" },
+    { typed: "\\xfe\\x41", key: "\xfeA", live: "\xfeAB", name: "\\xfeA" },
+    { typed: "D:\\x64", key: "D:d", live: "D:\\x64\\app", name: "D:d" },
+  ])("a search for $typed leads to the deleted key $name", async ({ typed, key, live, name }) => {
+    for (const each of [key, live]) await clerk.put(Buffer.from(each, "latin1"), "v");
+    await clerk.delete(Buffer.from(key, "latin1"));
+    const page = await open("keys");
+    await page.getByRole("searchbox").fill(typed);
+    await page.getByRole("link", { name: `Show the history of ${name}`, exact: true }).click();
+    await page.getByText("Deleted at revision").waitFor();
+    expect(await page.locator(".key h2").textContent()).toBe(name);
+  });
+
   test("the page of a key whose deletion was compacted says how far back the history reaches", async () => {
     await putAll(["old"]);
     await clerk.delete("old");
@@ -152,6 +167,18 @@ describe.skipIf(chromiumPath === null)("everyday work with keys and locks", () =
     const row = (await open("locks")).getByRole("row", { name: "locks/pool" });
     await row.waitFor();
     expect(await row.locator('[data-column="Contenders"]').allInnerTexts()).toEqual(["3"]);
+  });
+
+  test("a lock links to the keys of its contenders, and of no other lock", async () => {
+    const name = "a\\x0a b ";
+    for (const each of [name, name, `${name}2`])
+      await cluster.clerk().namespace("app/").lock(each, { permits: 2 });
+    const page = await open("locks");
+    const row = page.getByRole("row").filter({ hasText: /app\/locks\/a.*x20/ });
+    await row.getByRole("link", { name: "2 contenders" }).click();
+    await page.locator(".rows a").first().click();
+    await page.getByText("Lease", { exact: true }).waitFor();
+    expect(await page.locator(".rows a").count()).toBe(2);
   });
 
   test("a holder's truncated value links to the whole one", async () => {
