@@ -43,13 +43,23 @@ function Copyable({ text }: { readonly text: string }) {
   return (
     <span class="copyable">
       <code class="command" ref={code}>
-        {text}
+        <Words text={text} />
       </code>
       <button type="button" onClick={() => void copy()} onBlur={() => setOutcome("")}>
         Copy command
       </button>{" "}
       <small aria-live="polite">{outcome}</small>
     </span>
+  );
+}
+
+/** Wraps only at spaces and between addresses. CSS alone can't prevent a break after a hyphen. */
+export function Words({ text }: { readonly text: string }) {
+  const parts = text.split(/( +|(?<=:\d+,))/);
+  return (
+    <>
+      {parts.map((part, at) => (at % 2 === 0 ? <span class="word">{part}</span> : part || <wbr />))}
+    </>
   );
 }
 
@@ -65,7 +75,9 @@ export function WithCommands({ text }: { readonly text: string }) {
         const [command = "", punctuation] = part.split('"');
         return (
           <span class="phrase">
-            <code>{formatRemedy(command, overview)}</code>
+            <code>
+              <Words text={formatRemedy(command, overview)} />
+            </code>
             {punctuation}
           </span>
         );
