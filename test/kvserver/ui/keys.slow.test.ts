@@ -104,7 +104,7 @@ describe.skipIf(chromiumPath === null)("the key browser", () => {
     const scroll = await getScroll(page);
     await press(page, "Enter");
     await expectFocus(page, "inner");
-    await page.getByRole("link", { name: "many/" }).press("Enter");
+    await page.getByRole("link", { name: "many/", exact: true }).press("Enter");
     await expectFocus(page, "k250/");
     expect(await getScroll(page)).toBe(scroll);
   });
