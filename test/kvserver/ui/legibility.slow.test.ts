@@ -3,6 +3,7 @@
 import type { Server } from "node:http";
 import type { Browser, Page } from "playwright-core";
 import { afterAll, afterEach, beforeAll, describe, expect, test } from "vitest";
+import { loginAdvice } from "../../../cluster/admin/http/httpAuth.js";
 import { listenOnLoopback } from "../../support/listen.js";
 import { chromiumPath, openPage, startBrowser } from "./browser.js";
 import { recordedState, stateNames } from "./recordedStates.js";
@@ -116,6 +117,10 @@ function run(page: Page, ...scripts: string[]): Promise<string[]> {
   return page.evaluate(`(() => {${prelude} return [${calls.join()}]; })()`);
 }
 
+function getColor(page: Page, selector: string): Promise<string> {
+  return page.evaluate(`getComputedStyle(document.querySelector("${selector}")).color`);
+}
+
 async function expectLegible(page: Page): Promise<void> {
   await page.evaluate(`document.querySelectorAll("details").forEach((it) => (it.open = true))`);
   const faults: string[] = [];
@@ -166,8 +171,10 @@ describe.skipIf(chromiumPath === null)("the admin UI is legible and can be touch
     const { page } = await openPage(browser, "about:blank");
     for (const name of stateNames) {
       await page.goto(`${address}/${name}/`, { waitUntil: "commit" });
-      await page.locator(".nodes").waitFor();
-      if (recordedState(name).events.length > 0) await page.locator(".entries").last().waitFor();
+      await page.getByText("Served by").waitFor();
+      // A node that doesn't know its cluster shows no cards.
+      if ((await page.locator(".nodes").isVisible()) && recordedState(name).events.length > 0)
+        await page.getByRole("region", { name: "Recent events" }).locator("li").first().waitFor();
       await expectLegible(page);
     }
   });
@@ -186,13 +193,12 @@ describe.skipIf(chromiumPath === null)("the admin UI is legible and can be touch
 
   test("when a card or the whole page is stale, which dims its text", async () => {
     const { page } = await openPage(browser, `${address}/healthy/#locks`);
-    const getColor = () => page.evaluate(`getComputedStyle(document.querySelector("td")).color`);
     await page.locator(".locks").waitFor();
-    const fresh = await getColor();
+    const fresh = await getColor(page, "td");
     await page.route("**/api/leases", (route) => route.fulfill({ status: 429, body: "Busy." }));
     await page.getByText("Busy.").waitFor();
     await expectLegible(page);
-    expect(await getColor()).not.toBe(fresh);
+    expect(await getColor(page, "td")).not.toBe(fresh);
 
     await page.getByRole("link", { name: "Health" }).click();
     await page.context().setOffline(true);
@@ -200,7 +206,16 @@ describe.skipIf(chromiumPath === null)("the admin UI is legible and can be touch
     await page.locator(".stale .nodes").waitFor();
     await page.getByText("ssh -L").first().waitFor();
     await expectLegible(page);
-    expect(await getColor()).not.toBe(fresh);
+    expect(await getColor(page, "td")).not.toBe(fresh);
+  });
+
+  test("with login advice in place of stale data, which is not dimmed", async () => {
+    const { page } = await openPage(browser, "about:blank");
+    await page.route("**/api/leases", (route) => route.fulfill({ status: 403, body: loginAdvice }));
+    await page.goto(`${address}/noLeader/#locks`);
+    await page.locator(".stale .login-advice").waitFor();
+    await expectLegible(page);
+    expect(await getColor(page, ".login-advice")).toBe(await getColor(page, "body"));
   });
 
   test("with a command whose word is wider than the screen, and is still selected exactly", async () => {
