@@ -93,8 +93,12 @@ export interface Overview {
   needsLink?: boolean;
   /** True if the node accepts the request's login, or needs none. False while it loads its users. */
   isAdmitted?: boolean;
-  /** Why the serving node's copy of the data may be out of date, if it may. */
-  staleCause: "noLeader" | "loading" | "behind" | null;
+  /**
+   * Why the serving node's copy of the data may be out of date, if it may. A node that is `connecting` has not finished
+   * its first poll. Like one that was `removed`, it knows nothing about the health of the cluster or of any node.
+   */
+  staleCause: "connecting" | "removed" | "noLeader" | "loading" | "behind" | null;
+  /** Null if no leader is known to have a quorum. */
   leader: number | null;
   term: number;
   /** True if the user may see only the brief status. Sizes, counts and latencies are then unknown. */

@@ -58,6 +58,7 @@ export class ClusterView {
   #liveUntilMs = -Infinity;
   #idleTicks = 0;
   #isStopped = false;
+  #isRemoved = false;
 
   constructor(config: ClusterViewConfig) {
     this.config = config;
@@ -81,7 +82,7 @@ export class ClusterView {
 
   /** Calls `listener` after each poll. Returns a function that unsubscribes. */
   subscribe(listener: () => void): () => void {
-    if (!this.#isWatched && !this.#polling) this.#scheduleTick(0);
+    if (!this.isWatched && !this.#polling) this.#scheduleTick(0);
     this.#listeners.add(listener);
     return () => void this.#listeners.delete(listener);
   }
@@ -91,12 +92,23 @@ export class ClusterView {
    * it waits for the next one, but only briefly, because a peer may be silent.
    */
   async keepLive(): Promise<void> {
-    const wasWatched = this.#isWatched;
+    const wasWatched = this.isWatched;
     const polled = new AbortController();
     const unsubscribe = this.subscribe(() => polled.abort());
     this.#liveUntilMs = performance.now() + keepLiveMs;
     if (!wasWatched) await sleep(livePeriodMs, polled.signal, { ref: false });
     unsubscribe();
+  }
+
+  /** Discards the last poll, and all later ones. The peers reject a removed node, which would look like a lost quorum. */
+  markRemoved(): void {
+    this.#isRemoved = true;
+    this.#latest = { atMs: 0, nodes: [] };
+    for (const listener of this.#listeners) listener();
+  }
+
+  get isRemoved(): boolean {
+    return this.#isRemoved;
   }
 
   stop(): void {
@@ -111,7 +123,8 @@ export class ClusterView {
     if (performance.now() - this.#polledMs > maxAgeMs) await this.#poll();
   }
 
-  get #isWatched(): boolean {
+  /** Whether an admin UI or an event stream is open. */
+  get isWatched(): boolean {
     if (this.#isStopped) return false;
     return this.#listeners.size > 0 || performance.now() < this.#liveUntilMs;
   }
@@ -140,29 +153,29 @@ export class ClusterView {
     this.trends.record(this.#latest);
     if (isPeriodOver) this.#addPoint();
     for (const listener of this.#listeners) listener();
-    const isUrgent = this.#isWatched || verdict.severity === "critical";
+    const isUrgent = this.isWatched || verdict.severity === "critical";
     this.#scheduleTick(isUrgent ? livePeriodMs : periodMs);
   }
 
   /** Tells the listeners of a new leader, for as long as `polling` is in progress. */
   #followElection(polling: Promise<unknown>): void {
     const check = async (): Promise<void> => {
-      if (this.#polling !== polling || !this.#isWatched) return;
+      if (this.#polling !== polling || !this.isWatched) return;
       const current = await withCurrentLeader(this.config.replica, this.#latest);
-      if (this.#polling !== polling) return;
+      if (this.#polling !== polling || this.#isRemoved) return;
       this.#followElection(polling);
       if (current === this.#latest) return;
       this.#latest = current;
       for (const listener of this.#listeners) listener();
     };
-    if (this.#isWatched) setTimeout(() => void check(), leaderCheckMs).unref();
+    if (this.isWatched) setTimeout(() => void check(), leaderCheckMs).unref();
   }
 
-  /** Concurrent calls share one poll. Resolves to undefined if the node has stopped, which makes its peers look silent. */
+  /** Concurrent calls share one poll. Resolves to undefined if the node has stopped or was removed, which makes its peers look silent. */
   #poll(): Promise<Verdict | undefined> {
     return (this.#polling ??= observe(this.config.replica).then((latest) => {
       this.#polling = undefined;
-      if (this.#isStopped) return undefined;
+      if (this.#isStopped || this.#isRemoved) return undefined;
       this.#latest = latest;
       for (const { id, status } of latest.nodes)
         if (status?.load) this.adminUrls.set(id, status.load.adminUrl);

@@ -1,6 +1,7 @@
 /** Requests to the admin API. All paths are relative, so the UI also works behind a proxy with a path prefix. */
 
-import { useEffect, useState } from "preact/hooks";
+import { createContext } from "preact";
+import { useContext, useEffect, useState } from "preact/hooks";
 import { dropToken, getToken, useLogin } from "./login.js";
 
 /** A request is considered dead after this long without a response. */
@@ -20,9 +21,17 @@ export interface FetchResult<T> extends PollResult<T> {
 
 export const noResponse = { value: null, error: "The node is not responding.", isTemporary: true };
 
+/** See `Live.isLive`. Every poll starts over when it changes, so that no card stays stale after the node has returned. */
+export const IsLiveContext = createContext(true);
+
 /** Polls `path`. The previous response is kept while a request is in flight, and after a temporary failure. */
 export function usePolled<T>(path: string, everyMs: number): PollResult<T> {
-  const [result, setResult] = useState<PollResult<T>>({ value: null, error: null });
+  const isLive = useContext(IsLiveContext);
+  const [result, setResult] = useState<PollResult<T> & { wasLive: boolean }>({
+    value: null,
+    error: null,
+    wasLive: isLive,
+  });
   const { token } = useLogin();
   useEffect(() => {
     const stopped = new AbortController();
@@ -30,7 +39,7 @@ export function usePolled<T>(path: string, everyMs: number): PollResult<T> {
     const poll = async (): Promise<void> => {
       const { value, error, isTemporary } = await fetchResult<T>(path, stopped.signal);
       if (stopped.signal.aborted) return;
-      setResult((last) => ({ value: isTemporary ? last.value : value, error }));
+      setResult((last) => ({ value: isTemporary ? last.value : value, error, wasLive: isLive }));
       timer = setTimeout(() => void poll(), everyMs);
     };
     void poll();
@@ -38,8 +47,9 @@ export function usePolled<T>(path: string, everyMs: number): PollResult<T> {
       stopped.abort();
       clearTimeout(timer);
     };
-  }, [path, everyMs, token]);
-  return result;
+  }, [path, everyMs, token, isLive]);
+  // A failure during an outage says nothing about the node once it has returned.
+  return { value: result.value, error: isLive && !result.wasLive ? null : result.error };
 }
 
 export async function fetchResult<T>(

@@ -10,8 +10,9 @@ import { type FetchResult, fetchResult, isResponding, noResponse } from "./api.j
 import { confirmLogin, dropToken, getToken, useLogin } from "./login.js";
 
 const pollMs = 1000;
-/** A node that is alive is probably waiting for a password if it has not responded after this long. */
-const promptSuspectedMs = 2000;
+/** A response is late after these two waits. The node itself may take a second, while it polls a silent peer. */
+const [lateMs, graceMs] = [1500, 300];
+const healthCheckMs = 2000;
 const maxPromptMs = 5 * 60_000;
 
 export interface Live {
@@ -22,8 +23,8 @@ export interface Live {
   readonly receivedMs: number;
   /** False while disconnected, in which case `overview` is stale. */
   readonly isLive: boolean;
-  /** True while the node passes its health check, but a request is pending, as during a password prompt. */
-  readonly isWaiting: boolean;
+  /** True from a late response, as during a password prompt, until one arrives in time, so that a slow node's notice is steady. */
+  readonly isSlow: boolean;
 }
 
 type Update = (change: Partial<Live>) => void;
@@ -33,10 +34,15 @@ const connecting: Live = {
   overview: null,
   receivedMs: 0,
   isLive: true,
-  isWaiting: false,
+  isSlow: false,
 };
 
 export const LiveContext = createContext(connecting);
+
+/** False if the overview says nothing about the health of the cluster or of its nodes. */
+export function knowsCluster({ staleCause }: Overview): boolean {
+  return staleCause !== "connecting" && staleCause !== "removed";
+}
 
 /** Polls the overview, also while the node is not responding. */
 export function useLive(): Live {
@@ -47,7 +53,7 @@ export function useLive(): Live {
     void follow(token, stopped.signal, (change) => {
       // The end of a login is no failure of the node. Polling starts again without the token.
       if (!stopped.signal.aborted && getToken() === token)
-        setLive((last) => ({ ...last, isWaiting: false, ...change }));
+        setLive((last) => ({ ...last, ...change }));
     });
     return () => stopped.abort();
   }, [token]);
@@ -56,19 +62,19 @@ export function useLive(): Live {
 
 async function follow(token: string | null, signal: AbortSignal, update: Update): Promise<void> {
   while (!signal.aborted) {
-    const {
-      value: overview,
-      error,
-      isTemporary,
-      needsPassword,
-    } = await fetchOverview(signal, update);
+    let isSlow = false;
+    const result = await fetchOverview(signal, (change) => {
+      isSlow = true;
+      update({ ...change, isSlow });
+    });
+    const { value: overview, error, isTemporary, needsPassword } = result;
     if (signal.aborted || getToken() !== token) return;
     // The user has canceled the prompt, which another request would bring back.
     if (needsPassword)
       return update({ isLive: false, rejection: `Reload the page to log in: ${error}.` });
     if (overview === null) update({ isLive: false, rejection: isTemporary ? null : error });
     else {
-      update({ overview, receivedMs: Date.now(), isLive: true, rejection: null });
+      update({ overview, receivedMs: Date.now(), isLive: true, isSlow, rejection: null });
       if (overview.isAdmitted) confirmLogin();
       else if (token !== null && overview.needsLink) dropToken(token, "node");
     }
@@ -76,15 +82,21 @@ async function follow(token: string | null, signal: AbortSignal, update: Update)
   }
 }
 
-/** A request stays pending while the browser asks for a password. Health checks tell this from a node that is silent. */
-async function fetchOverview(signal: AbortSignal, update: Update): Promise<FetchResult<Overview>> {
+/**
+ * A request stays pending while the browser asks for a password. Health checks tell this from a node that is silent.
+ * @param onLate called while the response is late, with what else is known.
+ */
+async function fetchOverview(signal: AbortSignal, onLate: Update): Promise<FetchResult<Overview>> {
   const finished = new AbortController();
   const pending = AbortSignal.any([signal, finished.signal]);
   const waitForSilence = async (): Promise<FetchResult<Overview>> => {
-    await sleep(promptSuspectedMs);
+    await sleep(lateMs);
+    // If the page was suspended, the first timer is overdue although the node had no time to respond.
+    await sleep(graceMs);
+    if (!pending.aborted) onLate({});
     while (!pending.aborted && (await isResponding(pending))) {
-      if (!pending.aborted) update({ isLive: false, isWaiting: true });
-      await sleep(promptSuspectedMs);
+      if (!pending.aborted) onLate({ isLive: true });
+      await sleep(healthCheckMs);
     }
     return noResponse;
   };

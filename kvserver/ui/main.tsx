@@ -1,16 +1,16 @@
 import { render } from "preact";
 import { useEffect } from "preact/hooks";
 import type { Overview } from "../../cluster/admin/apiTypes.js";
+import { IsLiveContext } from "./api.js";
 import { manageFocus } from "./focus.js";
 import { Health } from "./health/health.js";
-import { Verdict } from "./health/verdict.js";
 import { Icon, iconPaths, severityNames } from "./icon.js";
 import { Jobs } from "./jobs/jobs.js";
 import { Keys } from "./keys/keys.js";
 import { useSearchKey } from "./keys/search.js";
-import { type Live, LiveContext, useLive } from "./live.js";
+import { knowsCluster, type Live, LiveContext, useLive } from "./live.js";
 import { Locks } from "./locks/locks.js";
-import { Disconnected, Lagging, LoginNotice } from "./notices.js";
+import { LoginNotice, Status } from "./notices.js";
 import { Problem } from "./problem.js";
 import { useRoute } from "./route.js";
 
@@ -37,8 +37,8 @@ function App() {
   const view = isCustom ? "" : route.view;
   useSearchKey();
   const showsStore = views.some(({ name }) => name !== "" && name === view);
-  const isLagging = showsStore && !!overview?.staleCause;
-  const isStale = !live.isLive || isLagging;
+  const hasContent = overview !== null && (showsStore || knowsCluster(overview));
+  const isStale = !live.isLive || live.isSlow || (showsStore && !!overview?.staleCause);
   return (
     <LiveContext.Provider value={live}>
       <header>
@@ -69,19 +69,16 @@ function App() {
         {live.rejection ? (
           <Problem text={live.rejection} />
         ) : (
-          <>
-            {!live.isLive && <Disconnected live={live} />}
-            {live.isLive && isLagging && <Lagging overview={overview} />}
-            {isStale && overview !== null && (
+          <IsLiveContext.Provider value={live.isLive}>
+            <Status key={showsStore} live={live} isHealthTab={!showsStore} />
+            {isStale && hasContent && (
               <p class="stale-mark" aria-hidden="true">
                 <span class="badge warning">Stale data: see the top of the page</span>
               </p>
             )}
             <div class={isStale ? "stale" : ""}>
-              {overview === null ? (
-                <Verdict live={live} />
-              ) : !showsStore ? (
-                <Health live={live} overview={overview} />
+              {!hasContent ? null : !showsStore ? (
+                <Health overview={overview} />
               ) : view === "keys" ? (
                 <Keys parameters={route.parameters} />
               ) : view === "jobs" ? (
@@ -90,7 +87,7 @@ function App() {
                 <Locks isStale={isStale} />
               )}
             </div>
-          </>
+          </IsLiveContext.Provider>
         )}
       </main>
     </LiveContext.Provider>
@@ -101,14 +98,16 @@ function getClusterName({ clusterName, clusterId }: Overview): string {
   return clusterName || (clusterId === "" ? "unnamed cluster" : `cluster ${clusterId.slice(0, 8)}`);
 }
 
-function getTrouble({ overview, isLive, isWaiting, rejection }: Live): Trouble {
+function getTrouble({ overview, isLive, rejection }: Live): Trouble {
   // A node that asks for a login has not failed.
-  if (rejection || isWaiting) return null;
+  if (rejection) return null;
+  if (overview?.staleCause === "removed") return "warning";
   if (!isLive) return "critical";
   if (overview === null) return null;
   const { isBrief, leader, verdict, staleCause } = overview;
-  if (isBrief && leader !== null) return staleCause && "warning";
-  return verdict === "warning" || verdict === "critical" ? verdict : null;
+  const hasDiagnosis = !isBrief || leader === null;
+  if (hasDiagnosis && (verdict === "warning" || verdict === "critical")) return verdict;
+  return staleCause === null || staleCause === "connecting" ? null : "warning";
 }
 
 /** Sets the browser tab's title and icon, so that problems are visible while the tab is in the background. */

@@ -3,17 +3,19 @@
 import type { Overview } from "../../cluster/admin/apiTypes.js";
 import { Command } from "./command.js";
 import { clockTime } from "./format.js";
-import { Banner } from "./health/verdict.js";
+import { Banner, Findings, Verdict } from "./health/verdict.js";
 import type { Live } from "./live.js";
 import { type LoginProblem, useLogin } from "./login.js";
 import { OtherNodes } from "./otherNodes.js";
 import { LoginAdvice } from "./problem.js";
 
 const staleCauses = {
-  noLeader: "has no leader",
+  noLeader: "has no leader, so its reads and writes fail",
   loading: "is loading its data",
   behind: "is behind the leader",
 };
+
+const passwordHint = "If the browser asks for a password, enter it.";
 
 const loginCauses = {
   rejected: {
@@ -26,21 +28,79 @@ const loginCauses = {
   },
 };
 
-export function describeStaleCause({ node, staleCause }: Overview): string {
-  return `Node ${node} ${staleCauses[staleCause!]}`;
+interface StatusProps {
+  readonly live: Live;
+  readonly isHealthTab: boolean;
 }
 
-export function Disconnected({ live }: { readonly live: Live }) {
-  const { overview, receivedMs, isWaiting } = live;
-  if (isWaiting)
+/** The one statement about the node and its cluster. Only the Health tab shows it while the node's data is current. */
+export function Status({ live, isHealthTab }: StatusProps) {
+  const { overview, isLive, isSlow } = live;
+  // A removed node exits, which is no further news.
+  if (overview?.staleCause === "removed") return <Removed overview={overview} />;
+  if (!isLive) return <Disconnected live={live} />;
+  if (overview === null)
     return (
-      <Banner severity="notice" headline="Waiting for the node.">
-        <p>
-          If the browser asks for a password, enter it. {overview && "The data below is stale."}
-        </p>
-        {overview && <OtherNodes overview={overview} />}
+      <Banner severity="notice" headline="Connecting…">
+        {isSlow && <p>{passwordHint}</p>}
       </Banner>
     );
+  const { node, staleCause, sentence } = overview;
+  if (isSlow)
+    return (
+      <Banner severity="warning" headline={`Node ${node} is slow to respond.`}>
+        <p>The data below may be stale. {passwordHint}</p>
+        {isHealthTab && <Diagnosis overview={overview} headline="" />}
+        <OtherNodes overview={overview} />
+      </Banner>
+    );
+  if (staleCause === "connecting") return <Banner severity="notice" headline={sentence} />;
+  if (staleCause === null) return isHealthTab ? <Verdict overview={overview} /> : null;
+  const isOutage = overview.findings.some(({ id }) => id === "no-leader");
+  const headline = isOutage ? sentence : `Node ${node} ${staleCauses[staleCause]}.`;
+  return (
+    <Banner severity={overview.verdict === "critical" ? "critical" : "warning"} headline={headline}>
+      {isHealthTab ? (
+        <Diagnosis overview={overview} headline={headline} />
+      ) : (
+        <p>
+          The data below may be stale: a lock or a job may have a different holder by now, or none.
+          See <a href="#">Health</a> for the cause.
+        </p>
+      )}
+      <OtherNodes overview={overview} />
+    </Banner>
+  );
+}
+
+/** The problems that the last poll found. "Healthy" is left out, because the headline is more recent. */
+function Diagnosis({
+  overview,
+  headline,
+}: {
+  readonly overview: Overview;
+  readonly headline: string;
+}) {
+  const { isBrief, leader, verdict, sentence } = overview;
+  if (verdict === "ok" || verdict === "notice" || (isBrief && leader !== null)) return null;
+  return (
+    <>
+      {leader !== null && <p>{sentence}</p>}
+      <Findings overview={overview} headline={headline} />
+    </>
+  );
+}
+
+function Removed({ overview }: { readonly overview: Overview }) {
+  return (
+    <Banner severity="warning" headline={overview.sentence}>
+      <p>It shuts down, and its data is no longer updated.</p>
+      <OtherNodes overview={overview} />
+    </Banner>
+  );
+}
+
+function Disconnected({ live: { overview, receivedMs } }: { readonly live: Live }) {
   if (overview === null)
     return <Banner severity="critical" headline="This node is not responding." />;
   const headline = `Node ${overview.node} has not responded since ${clockTime(receivedMs)}.`;
@@ -56,21 +116,6 @@ export function Disconnected({ live }: { readonly live: Live }) {
           <Command words={["doctor"]} />
         </p>
       )}
-    </Banner>
-  );
-}
-
-export function Lagging({ overview }: { readonly overview: Overview }) {
-  return (
-    <Banner
-      severity="warning"
-      headline={`${describeStaleCause(overview)}. The data below may be stale.`}
-    >
-      <p>
-        A lock or a job may have a different holder by now, or none. See <a href="#">Health</a> for
-        the cause.
-      </p>
-      <OtherNodes overview={overview} />
     </Banner>
   );
 }

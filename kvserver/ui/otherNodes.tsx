@@ -2,12 +2,13 @@
 
 import { useContext } from "preact/hooks";
 import type { NodeView, Overview } from "../../cluster/admin/apiTypes.js";
-import { LiveContext } from "./live.js";
+import { knowsCluster, LiveContext } from "./live.js";
 
 const wildcards = ["0.0.0.0", "[::]"];
 
-export function OtherNodes({ overview: { nodes } }: { readonly overview: Overview }) {
+export function OtherNodes({ overview }: { readonly overview: Overview }) {
   const { isLive } = useContext(LiveContext);
+  const { nodes } = overview;
   const self = nodes.find(({ isSelf }) => isSelf);
   const others = nodes
     .filter(({ isSelf }) => !isSelf)
@@ -15,14 +16,14 @@ export function OtherNodes({ overview: { nodes } }: { readonly overview: Overvie
   if (others.length === 0) return <p>The cluster has no other node.</p>;
   return (
     <div>
-      {others.some(({ reachable }) => reachable)
+      {others.some(({ reachable }) => reachable) || overview.staleCause === "removed"
         ? "Open this view on another node:"
         : "If one of the other nodes is running, open this view there:"}
       <ul>
         {others.map((node) => (
           <li key={node.id}>
             {/* The link stays, because the browser may reach a node that its peers can't. */}
-            {!node.reachable && (
+            {!node.reachable && knowsCluster(overview) && (
               <>
                 <span class="badge critical">
                   {isLive ? "unreachable" : "was unreachable"}

@@ -11,11 +11,11 @@ export function RequestStatus({ value, error }: PollResult<unknown>) {
 
 /** Shows why the last request has failed, if it has. Put it before the data, which is then dimmed. */
 export function RequestFailure({ value, error }: PollResult<unknown>) {
-  const { isLive } = useContext(LiveContext);
+  const { isLive, isSlow } = useContext(LiveContext);
   if (error === null) return null;
   if (value === null) return <Problem text={error} />;
   // A banner says so for the whole tab.
-  if (!isLive) return null;
+  if (!isLive || isSlow) return null;
   return (
     <p class="trouble stale-notice">The data below is stale. Its last update failed: {error}</p>
   );

@@ -1,15 +1,15 @@
+import { dateNow } from "../../../lib/timers.js";
 import {
   getStateMachineName,
   type NodeStatus,
   type ServerStatus,
 } from "../../../proto/nodeStatus.js";
 import type { Member } from "../../../raft/core/index.js";
-import type { Raft } from "../../../raft/raft.js";
 import type { StatusDetail } from "../../accessPolicy.js";
 import { hasLeader } from "../../replica/linearizableReads.js";
 import type { Figure, Finding, NodeView, Overview } from "../apiTypes.js";
 import { getLatency, getStages, sumReadsPerS, type ClusterView } from "../clusterView.js";
-import { diagnose } from "../diagnosis/diagnosis.js";
+import { diagnose, type Verdict } from "../diagnosis/diagnosis.js";
 import { Reachability } from "../diagnosis/reachability.js";
 import type { AdminExtension } from "../extension.js";
 import { findLeader, type Observation } from "../observer.js";
@@ -22,19 +22,20 @@ export function buildOverview(
   const { raft } = view.config.replica;
   const latest = view.getLatest(detail);
   const { nodes, atMs } = latest;
-  const { severity, sentence, faultTolerance, findings } = diagnose(nodes, atMs);
-  const leader = findLeader(nodes);
+  const { severity, sentence, faultTolerance, findings } =
+    nodes.length === 0 ? describeUnknown(view) : diagnose(nodes, atMs);
+  const leader = findWorkingLeader(view, nodes, findings);
   const reachability = new Reachability(nodes);
   const isBrief = detail === "brief";
   const load = leader?.status?.load ?? null;
   return {
-    nowMs: atMs,
+    nowMs: nodes.length === 0 ? dateNow() : atMs,
     node: raft.id,
     clusterId: raft.committedMembers.clusterId ?? "",
     clusterName: view.config.clusterName,
     stateMachine: getStateMachineName(view.config.replica.status.application ?? ""),
     isEmbedded: view.config.replica.status.embedded === true,
-    staleCause: findStaleCause(raft, isBrief ? view.verdict("full").findings : findings),
+    staleCause: findStaleCause(view, nodes, isBrief ? view.verdict("full").findings : findings),
     leader: leader?.id ?? null,
     term: raft.term,
     isBrief,
@@ -53,15 +54,38 @@ export function buildOverview(
     },
     stages: getStages(load),
     put: getLatency(load, "total"),
-    usage: isBrief ? [] : listUsage(nodes, raft.id, extension.getUsage),
+    usage: isBrief ? [] : listUsage(nodes, leader, raft.id, extension.getUsage),
   };
+}
+
+/** Stands in for the diagnosis while there is no poll to base one on. */
+function describeUnknown({ isRemoved, config }: ClusterView): Omit<Verdict, "clusterId"> {
+  const unknown = { faultTolerance: 0, findings: [] };
+  if (!isRemoved) return { ...unknown, severity: "notice", sentence: "Connecting…" };
+  const sentence = `Node ${config.replica.raft.id} was removed from the cluster, according to its peers.`;
+  return { ...unknown, severity: "warning", sentence };
+}
+
+/** A leader keeps its role for an election timeout after it has lost its quorum, and the last poll may be seconds old. */
+function findWorkingLeader(
+  view: ClusterView,
+  nodes: readonly NodeStatus[],
+  findings: readonly Finding[],
+): NodeStatus | undefined {
+  const { raft } = view.config.replica;
+  const leader = findLeader(nodes);
+  const hasSteppedDown = leader?.id === raft.id && raft.status().role !== "leader";
+  return hasSteppedDown || findings.some(({ id }) => id === "no-leader") ? undefined : leader;
 }
 
 /** @param findings those of the full status, so that a user with fewer permissions is warned too. */
 function findStaleCause(
-  raft: Pick<Raft, "id" | "status">,
+  view: ClusterView,
+  nodes: readonly NodeStatus[],
   findings: readonly Finding[],
 ): Overview["staleCause"] {
+  const { raft } = view.config.replica;
+  if (nodes.length === 0) return view.isRemoved ? "removed" : "connecting";
   if (!hasLeader(raft) || findings.some(({ id }) => id === "no-leader")) return "noLeader";
   const own = findings.filter(({ node }) => node === raft.id);
   if (own.some(({ id }) => id === "node-loading")) return "loading";
@@ -69,9 +93,14 @@ function findStaleCause(
 }
 
 /** The sizes are the leader's if there is one. The connections are always those of this node. */
-function listUsage(nodes: readonly NodeStatus[], me: number, getUsage: AdminExtension["getUsage"]) {
+function listUsage(
+  nodes: readonly NodeStatus[],
+  leader: NodeStatus | undefined,
+  me: number,
+  getUsage: AdminExtension["getUsage"],
+) {
   const own = nodes.find(({ id }) => id === me)?.status ?? null;
-  const status = findLeader(nodes)?.status ?? own;
+  const status = leader?.status ?? own;
   if (status === null) return [];
   const { connections: value = null, maxConnections: max = null } = own?.load ?? {};
   return [...getUsage(status, nodes), { name: "Connections", value, max }];

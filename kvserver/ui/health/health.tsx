@@ -4,9 +4,6 @@ import { type PollResult, usePolled } from "../api.js";
 import { Card } from "../card.js";
 import { WithCommands } from "../command.js";
 import { clockTime } from "../format.js";
-import type { Live } from "../live.js";
-import { describeStaleCause } from "../notices.js";
-import { OtherNodes } from "../otherNodes.js";
 import { useSavedScroll } from "../place.js";
 import { RequestFailure } from "../requestFailure.js";
 import { Time } from "../time.js";
@@ -14,7 +11,6 @@ import { Connectivity } from "./connectivity.js";
 import { Load } from "./load.js";
 import { Nodes } from "./nodes.js";
 import { Usage } from "./usage.js";
-import { Verdict } from "./verdict.js";
 
 /** Polling interval for data that rarely changes. */
 const slowPollMs = 5000;
@@ -25,22 +21,11 @@ const soonDays = 60;
 /** Forecasts within this period are labeled "now". */
 const nowWithinMs = 60_000;
 
-/** The health view: summary and findings first, then supporting details in troubleshooting order. */
-export function Health({ live, overview }: { readonly live: Live; readonly overview: Overview }) {
+/** The details below the verdict, in troubleshooting order. */
+export function Health({ overview }: { readonly overview: Overview }) {
   useSavedScroll();
   return (
     <>
-      <Verdict live={live} />
-      {live.isLive && overview.staleCause && (
-        <div class="row">
-          <Card title={describeStaleCause(overview)}>
-            {overview.staleCause === "noLeader" && (
-              <p>Reads and writes that are sent to this node fail until it has a leader.</p>
-            )}
-            <OtherNodes overview={overview} />
-          </Card>
-        </div>
-      )}
       <div class="row">
         <Nodes overview={overview} />
         {!overview.isBrief && overview.nodes.length > 1 && <Connectivity nodes={overview.nodes} />}

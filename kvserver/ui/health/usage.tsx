@@ -25,8 +25,6 @@ export function Usage({ overview }: { readonly overview: Overview }) {
 function findStaleReason({ node, leader, findings }: Overview): string | null {
   if (leader === null)
     return `they are node ${node}'s own, and without a leader it can't tell which writes it has missed`;
-  if (findings.some(({ id }) => id === "no-leader"))
-    return `they are from node ${leader}, which has lost its quorum`;
   if (findings.some((finding) => finding.id === "node-loading" && finding.node === leader))
     return `they are from node ${leader}, which is still loading its data`;
   return null;

@@ -1,15 +1,11 @@
 import type { ComponentChildren } from "preact";
-import type { Finding, Severity } from "../../../cluster/admin/apiTypes.js";
+import type { Finding, Overview, Severity } from "../../../cluster/admin/apiTypes.js";
 import { withDocsHint } from "../../../lib/findings.js";
 import { WithCommands } from "../command.js";
 import { Icon, severityNames } from "../icon.js";
-import type { Live } from "../live.js";
 
-export function Verdict({ live }: { readonly live: Live }) {
-  const { overview, isLive } = live;
-  if (!isLive) return null;
-  if (overview === null) return <Banner severity="notice" headline="Connecting…" />;
-  const { isBrief, leader, verdict, sentence, findings } = overview;
+export function Verdict({ overview }: { readonly overview: Overview }) {
+  const { isBrief, leader, verdict, sentence } = overview;
   if (isBrief && leader !== null)
     return (
       <Banner severity="notice" headline={`Node ${leader} is the leader.`}>
@@ -18,18 +14,29 @@ export function Verdict({ live }: { readonly live: Live }) {
     );
   return (
     <Banner severity={verdict === "notice" ? "ok" : verdict} headline={sentence}>
-      {findings.length > 0 && (
-        <ul class="findings">
-          {findings.map((finding) => (
-            <FindingItem
-              key={`${finding.id} ${finding.node}`}
-              finding={finding}
-              isAlone={findings.length === 1 && verdict !== "notice"}
-            />
-          ))}
-        </ul>
-      )}
+      <Findings overview={overview} headline={sentence} />
     </Banner>
+  );
+}
+
+interface FindingsProps {
+  readonly overview: Overview;
+  readonly headline: string;
+}
+
+export function Findings({ overview: { findings, sentence, verdict }, headline }: FindingsProps) {
+  if (findings.length === 0) return null;
+  const isAlone = headline === sentence && findings.length === 1 && verdict !== "notice";
+  return (
+    <ul class="findings">
+      {findings.map((finding, at) => (
+        <FindingItem
+          key={`${finding.id} ${finding.node}`}
+          finding={finding}
+          isHeadline={isAlone || (at === 0 && headline.startsWith(finding.what))}
+        />
+      ))}
+    </ul>
   );
 }
 
@@ -54,13 +61,16 @@ export function Banner({ severity, headline, children }: BannerProps) {
 interface FindingItemProps {
   readonly finding: Finding;
   /** True if the headline names this finding and no other, so that its title can be omitted. */
-  readonly isAlone: boolean;
+  readonly isHeadline: boolean;
 }
 
-function FindingItem({ finding: { id, severity, what, why, remedy }, isAlone }: FindingItemProps) {
+function FindingItem({
+  finding: { id, severity, what, why, remedy },
+  isHeadline,
+}: FindingItemProps) {
   return (
     <li>
-      {!isAlone && (
+      {!isHeadline && (
         <h2>
           <span class={`badge ${severity}`}>{severityNames[severity]}</span> {what}
         </h2>

@@ -1,5 +1,6 @@
-import type { Browser, Page } from "playwright-core";
+import type { Browser, Page, Route } from "playwright-core";
 import { afterAll, afterEach, beforeAll, describe, expect, onTestFinished, test, vi } from "vitest";
+import type { Overview } from "../../../cluster/admin/apiTypes.js";
 import { LoadMeter } from "../../../cluster/status/loadMeter.js";
 import { getAdminLink } from "../../support/adminLink.js";
 import { eventually } from "../../support/eventually.js";
@@ -7,8 +8,11 @@ import { startNodes } from "../../support/fixtures.js";
 import { freePorts } from "../../support/freePorts.js";
 import { requestHttp } from "../../support/httpClient.js";
 import type { InProcessCluster } from "../../support/inProcessCluster.js";
+import { listenOnLoopback } from "../../support/listen.js";
 import { stallSnapshots } from "../../support/stallSnapshots.js";
 import { chromiumPath, openPage, startBrowser } from "./browser.js";
+import { recordedState } from "./recordedStates.js";
+import { createStateServer } from "./stateServer.js";
 
 const getUrl = (cluster: InProcessCluster, id: number): string =>
   `http://127.0.0.1:${cluster.node(id).adminPort}/`;
@@ -19,6 +23,16 @@ async function expectToFit(page: Page): Promise<void> {
   for (const width of [320, 1280]) {
     await page.setViewportSize({ width, height: 800 });
     expect(await page.evaluate("document.documentElement.scrollWidth")).toBe(width);
+  }
+}
+
+/** Expects the same headline on every tab, and nowhere else on it. */
+async function expectOnEveryTab(page: Page, headline: string): Promise<void> {
+  for (const name of ["Keys", "Jobs", "Locks", "Health"]) {
+    await page.getByRole("navigation", { name: "Views" }).getByRole("link", { name }).click();
+    await page.locator("[aria-current=page]", { hasText: name }).waitFor();
+    expect(await page.locator("h1").allTextContents()).toEqual([expect.stringContaining(headline)]);
+    expect(await page.getByText(headline).count()).toBe(1);
   }
 }
 
@@ -53,6 +67,109 @@ describe.skipIf(chromiumPath === null)("the Health tab", () => {
     await getCard(page, "Nodes").getByText("last known term").waitFor();
     await getCard(page, "Expiry and capacity forecast").getByText("Only the nodes").waitFor();
     await expectToFit(page);
+  });
+
+  /** Opens a recorded state. The page's timers advance only through `page.clock`. */
+  async function openRecorded(name: string, changes: Partial<Overview> = {}): Promise<Page> {
+    const server = createStateServer();
+    onTestFinished(() => void server.close().closeAllConnections());
+    const { page } = await openPage(browser, "about:blank");
+    await page.clock.install({ time: 0 });
+    await page.clock.pauseAt(Date.now());
+    // Preact runs its effects after a frame and a timer. Without the frame, they need only a tick of the clock.
+    await page.addInitScript("requestAnimationFrame = (run) => void Promise.resolve().then(run)");
+    const json = { ...recordedState(name).overview, ...changes };
+    await page.route("**/api/overview", (route) => route.fulfill({ json }));
+    await page.goto(`http://127.0.0.1:${await listenOnLoopback(server)}/${name}/`);
+    await eventually("the overview", async () => {
+      await page.clock.runFor(1);
+      return (await page.getByText("Served by").count()) > 0;
+    });
+    await page.clock.runFor(1);
+    return page;
+  }
+
+  /** Advances the clock to the next poll, and returns its request, which is left unanswered. */
+  async function holdNextPoll(page: Page): Promise<Route> {
+    let held: Route | undefined;
+    await page.route("**/api/overview", (route) => void (held = route), { times: 1 });
+    await page.clock.runFor(1_000);
+    return eventually("the next poll", async () => held);
+  }
+
+  test("a node that has not polled its peers yet is connecting, and claims nothing", async () => {
+    const page = await openRecorded("connecting");
+    await expectOnEveryTab(page, "Connecting");
+    expect(await page.getByText("unreachable").count()).toBe(0);
+    expect(await page.title()).not.toContain("⚠");
+  });
+
+  test("a lost quorum is stated once, in the same words on every tab", async () => {
+    const { findings } = recordedState("noLeader").overview;
+    const down = recordedState("twoOfFiveGone").overview.findings;
+    const page = await openRecorded("noLeader", { findings: [...findings, ...down] });
+    await expectOnEveryTab(page, "reads and writes fail");
+    await expectToFit(page);
+  });
+
+  test("a node that has lost its leader since its last poll is not called healthy", async () => {
+    const page = await openRecorded("healthy", { staleCause: "noLeader" });
+    await expectOnEveryTab(page, "Node 0 has no leader, so its reads and writes fail");
+    expect(await page.getByText("Healthy").count()).toBe(0);
+  });
+
+  test("a removed node says so on every tab, also after it has exited", async () => {
+    const page = await openRecorded("removed");
+    await expectOnEveryTab(page, "Node 0 was removed");
+    await (await holdNextPoll(page)).abort();
+    await expectOnEveryTab(page, "Node 0 was removed");
+    expect(await page.getByText("unreachable").count()).toBe(0);
+    await expectToFit(page);
+  });
+
+  test("a frozen node is called slow within 3 s, and until it responds promptly", async () => {
+    const page = await openRecorded("healthy");
+    const slow = page.getByRole("heading", { name: "Node 0 is slow to respond" });
+    await page.route("**/livez", () => {});
+    const late = await holdNextPoll(page);
+    await page.clock.runFor(1_900);
+    await expectOnEveryTab(page, "Node 0 is slow to respond");
+    await late.fulfill({ json: { ...recordedState("healthy").overview, clusterName: "late" } });
+    await page.getByRole("banner").getByText("late").waitFor();
+    expect(await slow.count()).toBe(1);
+    await page.clock.runFor(1_000);
+    await page.getByRole("heading", { name: "Healthy" }).waitFor();
+  });
+
+  test("a slow link, a pending listing and a suspended page don't make the node look slow", async () => {
+    const page = await openRecorded("healthy");
+    await page.route("**/api/keys*", () => {});
+    await page.getByRole("link", { name: "Keys" }).click();
+    const delays = [() => page.clock.runFor(1_300), () => page.clock.fastForward(60_000)];
+    for (const [at, delay] of delays.entries()) {
+      const poll = await holdNextPoll(page);
+      await delay();
+      const clusterName = `poll ${at}`;
+      await poll.fulfill({ json: { ...recordedState("healthy").overview, clusterName } });
+      await page.getByRole("banner").getByText(clusterName).waitFor();
+      expect(await page.getByRole("status").count()).toBe(0);
+    }
+  });
+
+  test("stale cards are refreshed as soon as the node returns", async () => {
+    const page = await openRecorded("healthy");
+    await page.getByText("Node 2 joined").waitFor();
+    await page.route("**/api/*", (route) => route.abort());
+    await page.clock.runFor(5_000);
+    await page.getByRole("heading", { name: "has not responded" }).waitFor();
+    await page.unroute("**/api/*");
+    const events = [{ atMs: Date.now(), kind: "start", text: "Node 0 is back" }];
+    await page.route("**/api/timeline", (route) => route.fulfill({ json: { events } }));
+    await page.clock.runFor(1_000);
+    await page.getByRole("heading", { name: "Healthy" }).waitFor();
+    await page.clock.runFor(1);
+    await page.getByText("Node 0 is back").waitFor();
+    expect(await page.getByText("last update failed").count()).toBe(0);
   });
 
   test("links to unreachable nodes are marked, and come last", async () => {

@@ -62,7 +62,7 @@ describe.skipIf(chromiumPath === null)("the admin UI in an incident", () => {
       .last()
       .waitFor();
     await Promise.all([cluster.stop(1), cluster.stop(2)]);
-    await page.getByRole("heading", { name: "The data below may be stale" }).waitFor();
+    await page.getByRole("status").getByText("The data below may be stale").waitFor();
     await row.getByRole("cell", { name: "unknown" }).waitFor();
     await expectToFit(page);
     // The link disappears with its banner.
@@ -90,7 +90,7 @@ describe.skipIf(chromiumPath === null)("the admin UI in an incident", () => {
     await page.getByText("Only your own leases").waitFor();
     // The follower still reaches the leader, but gets no entries from it.
     cluster.cutLink(leader, follower);
-    await page.getByRole("heading", { name: "The data below may be stale" }).waitFor();
+    await page.getByRole("status").getByText("The data below may be stale").waitFor();
     expect(await page.locator(`a[href="${other}#locks"]`).count()).toBe(1);
   });
 

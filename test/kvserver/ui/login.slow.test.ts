@@ -117,7 +117,7 @@ describe.skipIf(chromiumPath === null)("a login to the admin UI", () => {
     const cluster = await startNodes(2, { adminPort: -1 });
     const { page } = await openPage(browser, `http://127.0.0.1:${cluster.node(0).adminPort}/#keys`);
     await cluster.node(1).stop();
-    await page.getByText("Node 0 has no leader").waitFor();
+    await page.getByRole("status").getByText("The data below may be stale").waitFor();
     for (const name of ["Keys", "Jobs", "Locks"]) {
       await page.getByRole("navigation", { name: "Views" }).getByRole("link", { name }).click();
       await page.locator("[aria-current=page]", { hasText: name }).waitFor();

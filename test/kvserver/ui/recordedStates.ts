@@ -189,6 +189,22 @@ const incidents: Readonly<Record<string, (nowMs: number) => Incident>> = {
     },
     nodes: { 1: { unappliedEntries: 4711 } },
   }),
+  connecting: () => ({
+    overview: {
+      staleCause: "connecting",
+      leader: null,
+      ...trouble("notice", "Connecting…", 0, []),
+    },
+    nodes: { 0: { ...gone, role: "follower" }, 1: gone, 2: gone },
+  }),
+  removed: () => ({
+    overview: {
+      staleCause: "removed",
+      leader: null,
+      ...trouble("warning", "Node 0 was removed from the cluster, according to its peers.", 0, []),
+    },
+    nodes: { 0: { ...gone, role: "leaving" }, 1: gone, 2: gone },
+  }),
   noLeader: () => ({
     size: 5,
     overview: {

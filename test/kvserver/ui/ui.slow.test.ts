@@ -55,7 +55,7 @@ describe.skipIf(chromiumPath === null)("the admin UI", () => {
       expect(text).toContain(`${why}.What to do: `.toLowerCase());
     }
     await eventually("the tab title", async () => (await page.title()).includes("node 0"));
-    expect((await page.title()).startsWith("⚠")).toBe(verdict !== "ok");
+    expect((await page.title()).startsWith("⚠")).toBe(!["ok", "notice"].includes(verdict));
     expect(warnings).toEqual([]);
   });
 

@@ -5,7 +5,7 @@ import type { NodeStatus } from "../../../../proto/nodeStatus.js";
 import { createStatuses } from "../status.js";
 
 /** Builds the overview as served by node 1. */
-function createOverview(nodes: readonly NodeStatus[]) {
+function createOverview(nodes: readonly NodeStatus[], isRemoved = false) {
   const members = nodes.map(({ id, address }) => ({ id, addresses: [address], role: "voter" }));
   const view = {
     config: {
@@ -21,10 +21,27 @@ function createOverview(nodes: readonly NodeStatus[]) {
       },
     },
     adminUrls: new Map(),
+    isRemoved,
     getLatest: () => ({ atMs: 100_000, nodes }),
   };
   return buildOverview(view as unknown as ClusterView, "admin");
 }
+
+test("a node claims nothing about the cluster before its first poll, or after its removal", () => {
+  const unknown = { findings: [], leader: null };
+  const connecting = { staleCause: "connecting", verdict: "notice", sentence: "Connecting…" };
+  expect(createOverview([])).toMatchObject({ ...unknown, ...connecting });
+  expect(createOverview([], true)).toMatchObject({ ...unknown, staleCause: "removed" });
+});
+
+test.each([
+  ["has lost its quorum", createStatuses(3, {}, "timed out", "timed out")],
+  ["has stepped down since the poll", createStatuses(3, { role: "follower" }, { role: "leader" })],
+])("a leader that %s is not marked as one", (_, statuses) => {
+  const { leader, nodes } = createOverview(statuses);
+  expect(leader).toBe(null);
+  expect(nodes.map(({ role }) => role)).not.toContain("leader");
+});
 
 test("leader-only metrics are unknown while the leader is unreachable", () => {
   const { rates, nodes } = createOverview(createStatuses(3, "timed out"));
