@@ -1,6 +1,7 @@
 /** `mprpc-raft cron`: shows the schedules and their last runs. */
 
 import { listSchedules, type Schedule } from "../clerk/recipes/index.js";
+import { getErrorLine } from "../lib/errorLine.js";
 import { exitCodes, type Command } from "./commandLine.js";
 import { parseNamespace } from "./namespaceFlag.js";
 import { withClerk } from "./openClerk.js";
@@ -10,7 +11,8 @@ import { formatLines, formatRows, formatTime } from "./recipes/output.js";
 export const command: Command<typeof recipeFlags> = {
   name: "npx mprpc-raft cron",
   description: "Lists the cron jobs, with their next tick and their last run. Times are in UTC.",
-  notes: "Without --namespace, other namespaces that have cron jobs are named on stderr.",
+  notes: `NEXT follows from the schedule, even if no process runs the job any more.
+Without --namespace, other namespaces that have cron jobs are named on stderr.`,
   flags: recipeFlags,
   run(values, _operands, terminal) {
     const prefix = parseNamespace(values);
@@ -30,7 +32,7 @@ function formatSchedules(schedules: readonly Schedule[]): string {
     `${expression} (${timeZone})`,
     formatTime(nextMs),
     formatTime(lastRun?.scheduledMs),
-    [lastRun?.status ?? "-", lastRun?.error?.split("\n", 1) ?? []].flat().join(": "),
+    (lastRun?.status ?? "-") + (lastRun?.error ? `: ${getErrorLine(lastRun.error)}` : ""),
   ]);
   return formatRows(["NAME", "SCHEDULE", "NEXT", "LAST", "RESULT"], rows);
 }

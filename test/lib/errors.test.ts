@@ -1,4 +1,5 @@
 import { expect, test } from "vitest";
+import { getErrorLine } from "../../lib/errorLine.js";
 import { asError, getErrorMessage } from "../../lib/errors.js";
 import { summarize } from "../../lib/warnings.js";
 
@@ -12,13 +13,26 @@ test.each([
   [null, "null"],
   [Symbol("gone"), "Symbol(gone)"],
   [{ code: 5, message: "no such item" }, "no such item"],
+  [new AggregateError([new Error("first"), new Error("second")]), "first"],
+  [new AggregateError([new Error("first")], "own"), "own"],
   [{ code: 5 }, "{ code: 5 }"],
   [{ message: { code: 5 } }, "{ code: 5 }"],
   [Object.create(null), "[Object: null prototype] {}"],
   [{ status: 401, headers: { authorization: "secret" } }, "{ status: 401, headers: [Object] }"],
 ])("describes the thrown value %o", (thrown, text) => {
   expect(getErrorMessage(thrown)).toBe(text);
-  expect(asError(thrown).message).toBe(text);
+  expect(asError(thrown).message).toBe(thrown instanceof Error ? thrown.message : text);
+});
+
+test.each([
+  ["Error: own\n    at a\nCaused by: Error: first", "Error: own"],
+  [
+    "AggregateError: \n    at a\nCaused by: Error: first\nCaused by: Error: second",
+    "AggregateError: Error: first",
+  ],
+  ["Error: \n    at a", "Error: "],
+])("shortens the stored error %j to one line", (summary, line) => {
+  expect(getErrorLine(summary)).toBe(line);
 });
 
 test("describing a thrown value never throws", () => {
