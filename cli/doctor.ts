@@ -7,6 +7,7 @@ import { readJobOverview, type ReadRanges } from "../kvserver/api/admin/jobOverv
 import { getQueueCommand } from "../kvserver/api/admin/queueCommand.js";
 import type { JobName, JobOverview, QueueView } from "../kvserver/api/admin/storeApiTypes.js";
 import { formatDuration } from "../lib/duration.js";
+import { getErrorLine } from "../lib/errorLine.js";
 import { escapeControls, printableJson } from "../lib/escape.js";
 import { getDocsCommand } from "../lib/findings.js";
 import { exitCodes, formatLocalCommand, type Command } from "./commandLine.js";
@@ -96,13 +97,15 @@ function* describeJobs(
 ): Generator<string> {
   if (isTruncated) yield "Only some queues and cron jobs were checked, to limit the load";
   for (const queue of queues) yield* describeQueue(queue, connection);
-  for (const { error, ...schedule } of schedules)
+  for (const { error, status, ...schedule } of schedules) {
+    const run = status === "failed" ? "last" : "previous";
     if (error !== null)
-      yield `The last run of cron job ${quote(schedule)} failed: ${error.split("\n", 1)[0]}`;
+      yield `The ${run} run of cron job ${quote(schedule)} failed: ${getErrorLine(error)}`;
+  }
 }
 
 function* describeQueue(queue: QueueView, connection: readonly string[]): Generator<string> {
-  const { dead, waiting, workers, pause, delayedError } = queue;
+  const { dead, waiting, workers, pause, failures } = queue;
   const advise = (label: string, action: string): string =>
     `. ${label}: ${formatLocalCommand(getQueueCommand(action, queue), connection)}`;
   const backlog = `${waiting} waiting job${waiting === 1 ? "" : "s"}`;
@@ -113,8 +116,9 @@ function* describeQueue(queue: QueueView, connection: readonly string[]): Genera
   } else if (waiting > 0 && workers === 0) {
     yield `Queue ${quote(queue)} has ${backlog} and no worker`;
   }
-  if (delayedError !== null)
-    yield `The next delayed job of queue ${quote(queue)} has failed: ${delayedError.split("\n", 1)[0]}`;
+  const [job] = failures.jobs;
+  if (job !== undefined)
+    yield `Job "${job.id}" of queue ${quote(queue)} waits for a retry: ${getErrorLine(job.error)}`;
   if (dead > 0)
     yield `Queue ${quote(queue)} has ${dead} dead letter${dead === 1 ? "" : "s"}${advise("See", "dead")}`;
 }

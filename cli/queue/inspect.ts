@@ -2,6 +2,7 @@
 
 import type { Namespace } from "../../clerk/index.js";
 import { listQueues, Queue, type JobState, type JobStatus } from "../../clerk/recipes/index.js";
+import { getErrorLine } from "../../lib/errorLine.js";
 import { escapeControls, printableJson } from "../../lib/escape.js";
 import { printError, type Terminal } from "../commandLine.js";
 import { escapeCells, formatLines, formatRows, formatTime, type Row } from "../recipes/output.js";
@@ -113,10 +114,10 @@ class StreamingTable {
 export async function printJob(target: Target, id: string): Promise<void> {
   const job = await target.queue.get(id);
   if (job === undefined) throw new Error(await describeMissingJob(target, id));
-  await target.terminal.writeOut(target.json ? formatLines([job]) : formatJob(job));
+  await target.terminal.writeOut(target.json ? formatLines([job]) : formatJob(target, job));
 }
 
-function formatJob(job: JobStatus): string {
+function formatJob(target: Target, job: JobStatus): string {
   const {
     id,
     state,
@@ -140,7 +141,11 @@ function formatJob(job: JobStatus): string {
       pid: worker?.pid ?? "-",
     }),
     message: printableJson(message ?? null),
-    error: error && escapeControls(error, "\n"),
+    error: error && (state === "active" ? "(earlier run) " : "") + escapeControls(error, "\n"),
+    ...(state === "active" && {
+      note: `The run fails at its worker's timeoutMs. To abort and delete the job now:
+${target.formatCommand("cancel", id, ["--force"])}`,
+    }),
   };
   // The later lines of an error are indented, so that they can't pass for fields.
   const indent = " ".repeat("priority: ".length);
@@ -160,7 +165,7 @@ export async function printDeadLetters(target: Target): Promise<void> {
     id,
     attempts,
     abbreviate(message),
-    error?.split("\n", 1)[0] ?? "",
+    getErrorLine(error ?? ""),
   ]);
   await target.terminal.writeOut(formatRows(["ID", "ATTEMPTS", "MESSAGE", "ERROR"], rows));
 }

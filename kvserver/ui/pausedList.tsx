@@ -9,11 +9,15 @@ interface PausedListProps<T> {
   readonly render: (item: T) => ComponentChildren;
 }
 
-/** A list that is not updated while an item is expanded, because newer items would push that one away as it is read. */
+/**
+ * A list that keeps its items and their order while one is expanded, because newer items would push that one away as it is
+ * read. The content of each item is still updated.
+ */
 export function PausedList<T>({ items, getId, render }: PausedListProps<T>) {
   const [isPaused, setIsPaused] = useState(false);
   const shown = useRef(items);
-  if (!isPaused) shown.current = items;
+  const getLatest = (old: T): T => items.find((item) => getId(item) === getId(old)) ?? old;
+  shown.current = isPaused ? shown.current.map(getLatest) : items;
   const hasChanged = JSON.stringify(shown.current.map(getId)) !== JSON.stringify(items.map(getId));
   // The toggle event does not bubble.
   const onToggle = ({ currentTarget }: Event): void =>

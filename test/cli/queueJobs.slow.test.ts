@@ -1,3 +1,4 @@
+import { execFileSync } from "node:child_process";
 import { once } from "node:events";
 import { hostname } from "node:os";
 import { afterAll, afterEach, beforeAll, expect, onTestFinished, test, vi } from "vitest";
@@ -127,6 +128,28 @@ test("jobs and show find a job in every state, and the process of an active one"
     `host:     ${worker.host}\npid:      ${worker.pid}\n`,
   );
   expect(await outputOf(run("show", "states", "dead"))).toMatch(/^error: .*no order\n {10}/m);
+});
+
+test("show labels an earlier error of an active job, and prints the command that cancels it", async () => {
+  const queue = new Queue(clerk, "hung");
+  await queue.enqueue({}, { id: "it's" });
+  const signal = await new Promise<AbortSignal>((resolve) => {
+    const worker = queue.work(
+      (job) => {
+        if (job.attempt === 1) throw new Error("first");
+        resolve(job.signal);
+        return once(job.signal, "abort");
+      },
+      { backoffMs: 0, onError() {} },
+    );
+    onTestFinished(() => worker.stop());
+  });
+  const out = await outputOf(run("show", "hung", "it's"));
+  expect(out).toMatch(/^error: +\(earlier run\) Error: first$/m);
+  const script = `npx() { printf '%s\\n' "$@"; }; ${out.trimEnd().split("\n").at(-1)}`;
+  const args = execFileSync("sh", ["-c", script]).toString().split("\n").slice(2, -1);
+  expect(await outputOf(run(...args))).toBe("canceled: 1\n");
+  await eventually("the abort", async () => signal.aborted);
 });
 
 test("jobs limits each state, and says so", async () => {

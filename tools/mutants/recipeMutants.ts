@@ -101,7 +101,7 @@ export const recipeMutants: readonly Mutant[] = [
     name: "loss is no attempt",
     breaks: "a lost run does not count toward `maxAttempts`",
     layer,
-    file: claim,
+    file: "clerk/recipes/queue/keys.ts",
     from: "attempts: attempts + 1,",
     to: "attempts,",
   },

@@ -11,9 +11,9 @@ import {
   parsePosition,
   prefixes,
 } from "../../../clerk/recipes/queue/keys.js";
-import { escapeControls } from "../../../lib/escape.js";
 import { keyAfter, prefixRange, type KvEntry, type RangeRead } from "../../../proto/keyValue.js";
 import { decodeValue, toNumber, toText } from "./jobValues.js";
+import { formatKey } from "./keyText.js";
 import type { ActiveJobView } from "./storeApiTypes.js";
 
 type Read = (
@@ -52,7 +52,7 @@ export class ActiveJobReader {
       const [workerEntry] = (await this.#read({ key })).entries;
       const { startedMs, worker } = describeRun(decodeValue(entry), decodeValue(workerEntry));
       jobs.push({
-        id: escapeControls(getId(position)),
+        id: formatKey(Buffer.from(getId(position))),
         priority: getPriority(position),
         startedMs: toNumber(startedMs),
         host: toText(worker?.host),

@@ -43,7 +43,16 @@ import {
 import { createRead } from "../../../proto/keyValueParts.js";
 import { KeyRanges } from "../../state/users/keyRanges.js";
 import { ActiveJobReader } from "./activeJobs.js";
-import { decodeValue, parseUntrusted, toNumber, toText } from "./jobValues.js";
+import { FailingJobReader, noFailures } from "./failingJobs.js";
+import {
+  decodeValue,
+  join,
+  maxErrorLength,
+  parseUntrusted,
+  toErrorText,
+  toNumber,
+  toText,
+} from "./jobValues.js";
 import { formatKey } from "./keyText.js";
 import type {
   DeadLetterView,
@@ -74,7 +83,6 @@ const maxLimitsPerQueue = 3;
 const maxCountersPerQueue = maxLimitsPerQueue * countersPerLimit;
 const maxKeysPerRead = 200;
 const maxNameBytes = KiB;
-const maxErrorLength = 8 * KiB;
 const messageBytesShown = 500;
 /** No further queue or schedule is read after this much work. One unit is the cost of counting one key. */
 const maxWork = 2_000_000;
@@ -105,13 +113,18 @@ class JobScan {
   readonly #readRanges: ReadRanges;
   readonly #readable: KeyRanges;
   readonly #activeJobs: ActiveJobReader;
+  readonly #failingJobs: FailingJobReader;
   #work = 0;
   #deadLetterCount = 0;
   #messageBytesLeft: number;
 
   constructor(readRanges: ReadRanges, nowMs: number, readable: KeyRanges, maxDetailBytes: number) {
     this.#messageBytesLeft = maxDetailBytes;
-    this.#activeJobs = new ActiveJobReader((read) => this.#readDetail(read), maxDetailBytes);
+    this.#activeJobs = new ActiveJobReader(
+      async (read) => (await this.#readDetails([read]))[0]!,
+      maxDetailBytes,
+    );
+    this.#failingJobs = new FailingJobReader((reads) => this.#readDetails(reads));
     this.#readRanges = readRanges;
     this.#readable = readable;
     const showsAll = readable.includes(reservedRange);
@@ -164,35 +177,42 @@ class JobScan {
       entries.flatMap(
         ({ key }) => parsePosition(Buffer.from(key).toString("utf8", queue.key.length)) ?? [],
       );
-    const [[pause, dead, workers, active], activeNotDue, notDue, due, newestDead, [counters]] =
-      await this.#readGroups(
-        [
-          { key: join(queue.key, pauseKey), keysOnly: true },
-          count({ prefix: prefixes.dead }),
-          count({ prefix: prefixes.workers }),
-          count({ prefix: prefixes.claims }),
-        ],
-        // A worker whose clock is ahead may have claimed jobs that are not yet due by this node's clock.
-        getDelayedRanges(prefixes.claims, nowMs).map(count),
-        getDelayedRanges(prefixes.due, nowMs).map(count),
-        getDueRanges(prefixes.due, nowMs).map(count),
-        // A dead letter is in the immediate lane of its priority.
-        priorities.map((priority) => ({
-          ...prefixRange(join(queue.key, prefixes.dead, getLanes(priority)[0])),
-          keysOnly: true,
-          limit: maxDeadLettersPerQueue,
-          reverse: true,
-        })),
-        // Only this read returns values. It comes last, because large ones would fill the response.
-        [{ ...prefixRange(join(queue.key, countersPrefix)), limit: maxCountersPerQueue }],
-      );
+    const [
+      [pause, started, dead, workers, active],
+      activeNotDue,
+      notDue,
+      due,
+      newestDead,
+      [counters],
+    ] = await this.#readGroups(
+      [
+        { key: join(queue.key, pauseKey), keysOnly: true },
+        { ...prefixRange(join(queue.key, prefixes.started)), keysOnly: true, limit: 1 },
+        count({ prefix: prefixes.dead }),
+        count({ prefix: prefixes.workers }),
+        count({ prefix: prefixes.claims }),
+      ],
+      // A worker whose clock is ahead may have claimed jobs that are not yet due by this node's clock.
+      getDelayedRanges(prefixes.claims, nowMs).map(count),
+      getDelayedRanges(prefixes.due, nowMs).map(count),
+      getDueRanges(prefixes.due, nowMs).map(count),
+      // A dead letter is in the immediate lane of its priority.
+      priorities.map((priority) => ({
+        ...prefixRange(join(queue.key, prefixes.dead, getLanes(priority)[0])),
+        keysOnly: true,
+        limit: maxDeadLettersPerQueue,
+        reverse: true,
+      })),
+      // Only this read returns values. It comes last, because large ones would fill the response.
+      [{ ...prefixRange(join(queue.key, countersPrefix)), limit: maxCountersPerQueue }],
+    );
     const dueTimes = due.flatMap(getPositions).map(getTime);
     const deadLetters: DeadLetterView[] = [];
     const newestFirst = newestDead.flatMap(getPositions).sort((a, b) => compareTimes(b, a));
     for (const position of newestFirst.slice(0, maxDeadLettersPerQueue))
       if (this.#deadLetterCount++ < maxItems)
         deadLetters.push(await this.#readDeadLetter(queue, position));
-    const [nextDelayed] = notDue.flatMap(getPositions).sort(compareTimes);
+    const mayHaveFailures = started!.entries.length > 0 || sumCounts(notDue) > 0;
     const [paused] = pause!.entries;
     return {
       ...toJobName(queue),
@@ -203,8 +223,7 @@ class JobScan {
       dead: dead!.count,
       workers: workers!.count,
       oldestDueMs: dueTimes.length === 0 ? null : Math.min(...dueTimes),
-      delayedError: nextDelayed ? (await this.#readRecord(queue, nextDelayed)).error : null,
-      delayedPriority: nextDelayed ? getPriority(nextDelayed) : null,
+      failures: mayHaveFailures ? await this.#failingJobs.find(queue.key, nowMs) : noFailures,
       pause: paused ? { leftMs: paused.ttlMs || null } : null,
       limitWindows: sumCounters(queue, counters!.entries),
       activeJobs: active!.count === 0 ? [] : await this.#activeJobs.list(queue.key),
@@ -212,23 +231,16 @@ class JobScan {
     };
   }
 
-  async #readRecord(
-    queue: Found,
-    position: string,
-  ): Promise<Pick<DeadLetterView, "attempts" | "error">> {
-    const [stored] = await this.#read({ key: join(queue.key, getKeys(position).record) });
-    const { attempts, error } = parseUntrusted<JobRecord>(stored!.entries[0]);
-    return { attempts: toNumber(attempts), error: toText(error, maxErrorLength, "\n") };
-  }
-
   async #readDeadLetter(queue: Found, position: string): Promise<DeadLetterView> {
-    const { attempts, error } = await this.#readRecord(queue, position);
+    const [stored] = await this.#read({ key: join(queue.key, getKeys(position).record) });
+    const record = parseUntrusted<JobRecord>(stored!.entries[0]);
+    const error = toErrorText(record.error);
     const message = await this.#readMessage(queue, position);
     return {
       id: formatKey(Buffer.from(getId(position))),
       priority: getPriority(position),
       failedMs: getTime(position),
-      attempts,
+      attempts: toNumber(record.attempts),
       error,
       message: message ? formatMessage(message) : null,
       isTruncated:
@@ -239,8 +251,8 @@ class JobScan {
   /** Messages have a limit of their own, so that large ones don't displace queues from the overview. */
   async #readMessage(queue: Found, position: string): Promise<Uint8Array | undefined> {
     if (this.#messageBytesLeft <= 0) return undefined;
-    const stored = await this.#readDetail({ key: join(queue.key, getKeys(position).message) });
-    const value = stored.entries[0]?.value;
+    const [stored] = await this.#readDetails([{ key: join(queue.key, getKeys(position).message) }]);
+    const value = stored!.entries[0]?.value;
     this.#messageBytesLeft -= value?.length ?? 0;
     return value;
   }
@@ -266,7 +278,7 @@ class JobScan {
       nextMs: toNumber(nextMs),
       lastMs: toNumber(lastRun?.startedMs),
       status: hasLostRunner ? "interrupted" : toText(lastRun?.status),
-      error: toText(lastRun?.error ?? previousError, maxErrorLength, "\n"),
+      error: toErrorText(lastRun?.error ?? previousError),
     };
   }
 
@@ -279,9 +291,7 @@ class JobScan {
   }
 
   async #read(...reads: Partial<RangeRead>[]): Promise<readonly ReadResult[]> {
-    // A node completes small reads synchronously, so hundreds in a row would delay its heartbeats.
-    await yieldToEventLoop();
-    const results = await this.#readRanges(reads.map((read) => ({ ...createRead(), ...read })));
+    const results = await this.#readDetails(reads);
     this.#work += workPer.request + sumCounts(results);
     for (const { key, value } of results.flatMap(({ entries }) => entries))
       this.#work += workPer.entry + workPer.byte * (key.length + value.length);
@@ -289,10 +299,10 @@ class JobScan {
   }
 
   /** Does not count as work. The caller has a limit of its own. */
-  async #readDetail(read: Partial<RangeRead>): Promise<ReadResult> {
+  async #readDetails(reads: Partial<RangeRead>[]): Promise<readonly ReadResult[]> {
+    // A node completes small reads synchronously, so hundreds in a row would delay its heartbeats.
     await yieldToEventLoop();
-    const [result] = await this.#readRanges([{ ...createRead(), ...read }]);
-    return result!;
+    return this.#readRanges(reads.map((read) => ({ ...createRead(), ...read })));
   }
 
   /** Returns false, and marks the overview as truncated, if a limit has been reached. */
@@ -322,10 +332,6 @@ function formatMessage(value: Uint8Array): string {
 
 function sumCounts(results: readonly ReadResult[]): number {
   return results.reduce((sum, { count }) => sum + count, 0);
-}
-
-function join(...parts: (Uint8Array | string)[]): Buffer {
-  return Buffer.concat(parts.map((part) => Buffer.from(part)));
 }
 
 function toJobName({ namespace, name }: Found): JobName {

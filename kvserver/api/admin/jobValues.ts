@@ -6,6 +6,7 @@ import type { KvEntry } from "../../../proto/keyValue.js";
 
 const maxValueBytes = 64 * KiB;
 const maxFieldLength = 200;
+export const maxErrorLength = 8 * KiB;
 
 /** Returns an empty string if the entry is missing or too large to parse. */
 export function decodeValue(entry: KvEntry | undefined): string {
@@ -22,10 +23,18 @@ export function parseUntrusted<Fields>(entry: KvEntry | undefined): Partial<Fiel
   }
 }
 
-export function toText(value: unknown, maxLength = maxFieldLength, except = ""): string | null {
-  return typeof value === "string" ? escapeControls(value.slice(0, maxLength), except) : null;
+export function toText(value: unknown): string | null {
+  return typeof value === "string" ? escapeControls(value.slice(0, maxFieldLength)) : null;
+}
+
+export function toErrorText(value: unknown): string | null {
+  return typeof value === "string" ? escapeControls(value.slice(0, maxErrorLength), "\n") : null;
 }
 
 export function toNumber(value: unknown): number | null {
   return Number.isFinite(value) ? (value as number) : null;
+}
+
+export function join(...parts: (Uint8Array | string)[]): Buffer {
+  return Buffer.concat(parts.map((part) => Buffer.from(part)));
 }

@@ -146,10 +146,7 @@ export interface QueueView
   extends JobName, Record<"waiting" | "delayed" | "active" | "dead" | "workers", number> {
   /** When the oldest waiting or active job became due. */
   oldestDueMs: number | null;
-  /** The last failure of the next delayed job, if it waits for a retry. */
-  delayedError: string | null;
-  /** The priority of the next delayed job. */
-  delayedPriority: JobPriority | null;
+  failures: QueueFailures;
   /** Null unless the queue is paused. */
   pause: PauseView | null;
   /** The rate limits that recent claims count toward, shortest window first. */
@@ -158,6 +155,27 @@ export interface QueueView
   activeJobs: ActiveJobView[];
   /** The latest few, newest first. */
   deadLetters: DeadLetterView[];
+}
+
+/** The jobs that wait for another attempt. The search is limited, so the counts are lower bounds. */
+export interface QueueFailures {
+  /** Waiting jobs whose last run was lost. */
+  lost: number;
+  /** Delayed jobs that have failed, among the `checked` that are due first. */
+  failing: number;
+  checked: number;
+  /** The first few: the lost ones, and then the delayed ones by their time. */
+  jobs: FailingJobView[];
+}
+
+export interface FailingJobView {
+  /** In the notation of `formatKey`. */
+  id: string;
+  priority: JobPriority;
+  attempts: number;
+  /** When its delay ends. Null after a lost run, which has no delay. */
+  nextMs: number | null;
+  error: string;
 }
 
 export interface PauseView {
@@ -174,6 +192,7 @@ export interface LimitWindowView {
 }
 
 export interface ActiveJobView {
+  /** In the notation of `formatKey`. */
   id: string;
   priority: JobPriority;
   /** By the worker's clock. */
@@ -203,7 +222,7 @@ export interface ScheduleView extends JobName {
   /** The start of the last run, which `status` describes. */
   lastMs: number | null;
   status: string | null;
-  /** The error of the last run that has ended. */
+  /** The error of the last run if `status` is "failed". Otherwise, the start of the previous run's error. */
   error: string | null;
 }
 

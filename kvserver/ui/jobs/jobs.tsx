@@ -1,24 +1,22 @@
-import type { RenderableProps } from "preact";
-import { formatDuration } from "../../../lib/duration.js";
+import { formatDuration, formatExactDuration } from "../../../lib/duration.js";
 import { getQueueCommand } from "../../api/admin/queueCommand.js";
-import type {
-  ActiveJobView,
-  DeadLetterView,
-  JobName,
-  JobOverview,
-  JobPriority,
-  QueueView,
-  ScheduleView,
-} from "../../api/admin/storeApiTypes.js";
+import type { JobOverview, QueueView, ScheduleView } from "../../api/admin/storeApiTypes.js";
 import { usePolled } from "../api.js";
 import { Card } from "../card.js";
 import { Command } from "../command.js";
 import { count, counted } from "../format.js";
-import { PausedList } from "../pausedList.js";
 import { useSavedScroll } from "../place.js";
 import { RequestStatus } from "../requestFailure.js";
 import { Table } from "../table.js";
 import { Time, TimeLeft } from "../time.js";
+import {
+  ActiveJobs,
+  ActiveJobsLink,
+  DeadLetters,
+  FailingJobs,
+  Failure,
+  getTitle,
+} from "./jobLists.js";
 
 const pollMs = 5000;
 /** Allows for the time that it takes to start a tick, and for clock skew. */
@@ -38,25 +36,17 @@ export function Jobs() {
       {!showsAll && <p class="quiet">Only the queues and schedules that you may read are shown.</p>}
       {isTruncated && <p class="trouble">The lists were truncated to limit the node's load.</p>}
       <Card title="Queues">
-        <Table
-          columns={["Name", "Workers", "Waiting", "Oldest job", "Active", "Delayed", "Dead"]}
-          ifEmpty={isComplete ? "No queue has jobs or workers." : "None to show."}
-          rows={queues.map((queue) => toQueueRow(queue, nowMs))}
-        />
         <div data-list>
-          {queues.map(
-            (it) =>
-              it.delayedError && (
-                <Failure
-                  key={getTitle(it)}
-                  title={`Next retry in ${getTitle(it)}`}
-                  priority={it.delayedPriority}
-                  error={it.delayedError}
-                />
-              ),
-          )}
+          <Table
+            columns={["Name", "Workers", "Waiting", "Oldest job", "Active", "Delayed", "Dead"]}
+            ifEmpty={isComplete ? "No queue has jobs or workers." : "None to show."}
+            rows={queues.map((queue) => toQueueRow(queue, nowMs))}
+          />
         </div>
       </Card>
+      {queues.some(({ failures }) => failures.jobs.length > 0) && (
+        <FailingJobs queues={queues} nowMs={nowMs} />
+      )}
       {queues.some(({ pause }) => pause !== null) && (
         <Card title="Paused queues">
           <div class="stack">
@@ -75,9 +65,22 @@ export function Jobs() {
         <div data-list>
           {schedules.map(
             (it) =>
-              it.error && <Failure key={getTitle(it)} title={getTitle(it)} error={it.error} />,
+              it.error && (
+                <Failure
+                  key={getTitle(it)}
+                  title={getTitle(it)}
+                  badge={it.status !== "failed" && "previous run"}
+                  error={it.error}
+                />
+              ),
           )}
         </div>
+        {schedules.length > 0 && (
+          <p class="quiet">
+            The store can't tell whether a process will start the next run. A run that none has
+            started is marked as late.
+          </p>
+        )}
       </Card>
       {withDeadLetters.length > 0 && (
         <div class="stack" data-list>
@@ -94,35 +97,47 @@ export function Jobs() {
   );
 }
 
-function getTitle({ namespace, name }: JobName): string {
-  return namespace === "" ? name : `${name} in ${namespace}`;
-}
-
 function toQueueRow(queue: QueueView, nowMs: number) {
   const { workers, waiting, oldestDueMs, active, delayed, dead, pause, limitWindows } = queue;
+  const { lost, failing, checked } = queue.failures;
   const cells = [
     <>
       {getTitle(queue)} {pause && <span class="badge warning">paused</span>}
       {limitWindows.map(({ runs, max, windowMs }) => (
         <small key={windowMs} class="line">
-          Rate limit: {count(runs)} of {counted(max, "run")} per {count(windowMs)} ms
+          Rate limit: {count(runs)} of {counted(max, "run")} per {formatExactDuration(windowMs)}
         </small>
       ))}
     </>,
     <span class={workers === 0 && waiting > 0 && pause === null ? "badge warning" : ""}>
       {counted(workers, "worker")}
     </span>,
-    count(waiting),
+    <>
+      {count(waiting)}
+      {lost > 0 && <Warning text={counted(lost, "lost run")} />}
+    </>,
     oldestDueMs === null ? (
       "–"
     ) : (
       <Time atMs={oldestDueMs}>{formatDuration(nowMs - oldestDueMs)}</Time>
     ),
-    count(active),
-    count(delayed),
+    active === 0 ? count(active) : <ActiveJobsLink queue={queue} />,
+    <>
+      {count(delayed)}
+      {failing > 0 && <Warning text={`${count(failing)} failing`} />}
+      {checked < delayed && <small class="line">{count(checked)} checked for errors</small>}
+    </>,
     <span class={dead > 0 ? "badge critical" : ""}>{count(dead)}</span>,
   ];
   return { key: getTitle(queue), cells };
+}
+
+function Warning({ text }: { readonly text: string }) {
+  return (
+    <div>
+      <span class="badge warning">{text}</span>
+    </div>
+  );
 }
 
 function Pause({ queue }: { readonly queue: QueueView }) {
@@ -140,54 +155,6 @@ function Pause({ queue }: { readonly queue: QueueView }) {
       . To resume it:
       <Command {...getQueueCommand("resume", queue)} />
     </p>
-  );
-}
-
-function ActiveJobs({ queue, nowMs }: { readonly queue: QueueView; readonly nowMs: number }) {
-  const { activeJobs, active } = queue;
-  return (
-    <Card title={`Active jobs of ${getTitle(queue)}`} note="longest running first">
-      {activeJobs.length > 0 && (
-        <Table
-          columns={["Job", "Host", "Process", "Started"]}
-          rows={activeJobs.map((job) => toActiveJobRow(job, nowMs))}
-        />
-      )}
-      {active > activeJobs.length && (
-        <p class="quiet">
-          Showing {activeJobs.length} of {count(active)}. To list all:
-          <Command {...getQueueCommand("jobs", queue, { flags: ["--state", "active", "--all"] })} />
-        </p>
-      )}
-    </Card>
-  );
-}
-
-function toActiveJobRow(job: ActiveJobView, nowMs: number) {
-  const { id, priority, host, pid, startedMs } = job;
-  const cells = [
-    <>
-      {id}
-      <PriorityBadge priority={priority} />
-    </>,
-    host ?? "–",
-    pid ?? "–",
-    startedMs === null ? (
-      "–"
-    ) : (
-      <Time atMs={startedMs}>{formatDuration(nowMs - startedMs)} ago</Time>
-    ),
-  ];
-  return { key: id, cells };
-}
-
-function PriorityBadge({ priority }: { readonly priority: JobPriority | null | undefined }) {
-  if (priority !== "high" && priority !== "low") return null;
-  return (
-    <>
-      {" "}
-      <span class="badge notice priority">{priority} priority</span>
-    </>
   );
 }
 
@@ -209,79 +176,4 @@ function toScheduleRow(schedule: ScheduleView, nowMs: number) {
 function formatNextRun(leftMs: number) {
   if (leftMs > -overdueAfterMs) return `in ${formatDuration(leftMs)}`;
   return <span class="badge warning">{formatDuration(-leftMs)} late</span>;
-}
-
-function DeadLetters({ queue, nowMs }: { readonly queue: QueueView; readonly nowMs: number }) {
-  const { deadLetters, dead } = queue;
-  const render = ({
-    id,
-    priority,
-    failedMs,
-    attempts,
-    error,
-    message,
-    isTruncated,
-  }: DeadLetterView) => (
-    <Failure
-      key={id}
-      title={id}
-      priority={priority}
-      error={error ?? "(corrupt record)"}
-      message={message}
-    >
-      <p class="quiet">
-        It failed <Time atMs={failedMs}>{formatDuration(nowMs - failedMs)} ago</Time>, in attempt{" "}
-        {count(attempts)}. To retry it:
-        <Command {...getQueueCommand("retry", queue, { id })} />
-      </p>
-      {isTruncated && (
-        <p class="quiet">
-          To print its whole message and error:
-          <Command {...getQueueCommand("show", queue, { id })} />
-        </p>
-      )}
-    </Failure>
-  );
-  return (
-    <Card title={`Dead letters of ${getTitle(queue)}`} note="newest first">
-      <PausedList items={deadLetters} getId={({ id }) => id} render={render} />
-      {dead > deadLetters.length && (
-        <p class="quiet">
-          Showing {deadLetters.length} of {count(dead)}. To list all:
-          <Command {...getQueueCommand("dead", queue)} />
-        </p>
-      )}
-    </Card>
-  );
-}
-
-interface FailureProps {
-  readonly title: string;
-  readonly priority?: JobPriority | null;
-  readonly error: string;
-  /** The start of a dead letter's message. */
-  readonly message?: string | null;
-}
-
-/** Shows the first line of an error, and expands to its stack. */
-function Failure({ title, priority, error, message, children }: RenderableProps<FailureProps>) {
-  return (
-    <details onToggle={revealCommand}>
-      <summary>
-        <span class="failed">{title}</span>
-        <PriorityBadge priority={priority} />: <span class="trouble">{error.split("\n", 1)}</span>
-        {message && <code class="message">{message}</code>}
-      </summary>
-      {children}
-      <div class="value">
-        <pre tabIndex={0}>{error}</pre>
-      </div>
-    </details>
-  );
-}
-
-/** An entry near the bottom of the window, or with a long message, expands beyond it. */
-function revealCommand({ currentTarget }: Event): void {
-  const details = currentTarget as HTMLDetailsElement;
-  if (details.open) details.querySelector(".copyable")?.scrollIntoView({ block: "nearest" });
 }

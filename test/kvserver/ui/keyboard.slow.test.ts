@@ -75,15 +75,15 @@ describe.skipIf(chromiumPath === null)("the admin UI by keyboard", () => {
         const queue = new Queue(clerk, name);
         const options = { backoffMs: 600_000, onError: () => {} };
         const worker = queue.work(() => Promise.reject(new Error("busy")), options);
-        await queue.enqueue({});
+        await queue.enqueue({}, { id: `${name}-1` });
         await eventually("a delayed job", async () => (await queue.counts()).delayed === 1);
         await worker.stop();
       }
     });
-    await page.locator("summary", { hasText: "Next retry in mail" }).focus();
+    await page.locator("summary", { hasText: "mail-1" }).focus();
     expect(await countTabStops(page, "main")).toBe(1);
     await press(page, "ArrowDown");
-    await expectFocus(page, "Next retry in sms");
+    await expectFocus(page, "sms-1");
   });
 
   test("the focus moves to a neighbor when a dead letter is retried, and stays on the tab after the last", async () => {

@@ -123,11 +123,45 @@ test("counts the jobs of every priority, and finds the oldest and the next", asy
     for (const delayMs of [0, 1_000, 1e13]) {
       const position = createPosition(`${priority}-${delayMs}`, priority, 5 + at, delayMs);
       await store.put(getKeys(position).due, "");
-      await store.put(getKeys(position).record, JSON.stringify({ error: priority }));
+      await store.put(
+        getKeys(position).record,
+        JSON.stringify({ position, attempts: 1, losses: 0, error: priority }),
+      );
     }
+  const jobs = ["low", "high", "normal"].map((priority) => ({ priority, error: priority }));
   expect((await read()).queues).toMatchObject([
-    { waiting: 6, delayed: 3, oldestDueMs: 5, delayedError: "low", delayedPriority: "low" },
+    { waiting: 6, delayed: 3, oldestDueMs: 5, failures: { failing: 3, checked: 3, jobs } },
   ]);
+});
+
+test("limits the search for failing jobs, and takes no active job for a lost one", async () => {
+  const { clerk, read } = await start();
+  const add = (name: string, at: number, error: string, ...marks: ("started" | "claim")[]) => {
+    const position = createPosition(`${at}`, "normal", at, marks.length > 0 ? 0 : 1e13);
+    const keys = getKeys(position);
+    const steps = clerk.namespace(`.mprpc/queues/${name}/`).transaction();
+    for (const mark of ["due", ...marks] as const) steps.put(keys[mark], "");
+    return steps
+      .put(keys.record, JSON.stringify({ position, attempts: 1, losses: 0, error }))
+      .commit();
+  };
+  const addMany = (addOne: (at: number) => unknown) =>
+    Promise.all(Array.from({ length: 150 }, (_, at) => addOne(at)));
+  await addMany((at) => add("a", at, "failed"));
+  // A full store writes a claim without its mark, so the two lists differ.
+  await addMany((at) =>
+    add("b", at + 1, "failed", "claim", ...(at < 80 ? [] : ["started" as const])),
+  );
+  await add("b", 0, "failed", "started");
+  await addMany((at) => add("c", at, "x".repeat(60_000)));
+  const { queues, isTruncated } = await read();
+  const [a, b, c] = queues.map(({ failures }) => failures);
+  expect(a).toMatchObject({ lost: 0, failing: 100, checked: 100, jobs: { length: 5 } });
+  expect(b).toMatchObject({ lost: 1, failing: 0, jobs: [{ id: "0", attempts: 2, nextMs: null }] });
+  expect(c!.failing).toBe(c!.checked);
+  expect(c!.checked).toBeGreaterThan(0);
+  expect(c!.checked).toBeLessThan(100);
+  expect(isTruncated).toBe(false);
 });
 
 test("lists the active jobs that have run longest, with their process", async () => {
@@ -224,7 +258,7 @@ test("tells a running tick from one whose process has gone", async () => {
 });
 
 test("keeps the error of a cron job in view until a later run ends", async () => {
-  const { clerk, read } = await start();
+  const { clerk, read, env } = await start();
   let runs = 0;
   const finish = await new Promise<() => void>((started) => {
     const job = () =>
@@ -233,6 +267,10 @@ test("keeps the error of a cron job in view until a later run ends", async () =>
   });
   const error = expect.stringContaining("Error: first");
   expect((await read()).schedules).toMatchObject([{ status: "running", error }]);
+  await waitForDiagnosis(async () => {
+    const { out } = await runInTerminal(doctor, [], { env });
+    expect(out).toContain('The previous run of cron job "report" failed: Error: first');
+  });
   finish();
   await eventually("the recovery", async () => (await read()).schedules[0]!.error === null);
 });
@@ -366,7 +404,7 @@ test("doctor mentions jobs that need attention, and keeps its verdict", async ()
   await new Queue(clerk, "later").enqueue({}, { delayMs: 1e9 });
   const hooks = new Queue(clerk, "webhooks");
   hooks.work(() => Promise.reject(new Error("status 500")), { backoffMs: 1e9, ...quietly });
-  await hooks.enqueue({});
+  await hooks.enqueue({}, { id: "7" });
   cron(clerk, "broken", "* * * * * *", () => Promise.reject(new Error("no\x1bdisk")), quietly);
   cron(clerk, "hung", "* * * * * *", hang, { timeoutMs: 10, ...quietly });
   cron(clerk, "well", "* * * * * *", () => {});
@@ -375,7 +413,7 @@ test("doctor mentions jobs that need attention, and keeps its verdict", async ()
     expect(out).toContain("Healthy");
     expect(out.match(/(?<=^note: ).*/gm)).toEqual([
       'Queue "idle" has 1 waiting job and no worker',
-      'The next delayed job of queue "webhooks" has failed: Error: status 500',
+      'Job "7" of queue "webhooks" waits for a retry: Error: status 500',
       'Queue "mail" in namespace "shop/" has 1 dead letter. See: npx mprpc-raft queue dead --namespace shop/ mail',
       'The last run of cron job "broken" failed: Error: no\\x1bdisk',
       expect.stringMatching(/"hung" failed: .*time/i),
@@ -447,21 +485,18 @@ test.skipIf(chromiumPath === null)(
       page.getByRole("region", { name: title }).locator("tr", { hasText });
     await getRow("Queues", "exports").waitFor();
     expect(await getRow("Queues", "exports").locator(".badge").allInnerTexts()).toEqual(["paused"]);
-    expect(await getRow("Queues", "mail").innerText()).toContain("1 of 1 run per 600,000 ms");
+    expect(await getRow("Queues", "mail").innerText()).toContain("1 of 1 run per 10 min");
     const pauses = page.getByRole("region", { name: "Paused queues" });
     expect(await pauses.innerText()).toMatch(/hooks in shop\/ is paused for another \d+ min/);
     expect(await pauses.locator(".command").allInnerTexts()).toEqual([
       expect.stringMatching(/^npx mprpc-raft queue resume -f \S+ exports$/),
       expect.stringMatching(/^npx mprpc-raft queue resume -f \S+ --namespace shop\/ hooks$/),
     ]);
-    expect(await getRow("Active jobs", "urgent").locator("td").allInnerTexts()).toEqual([
-      "urgent high priority",
-      hostname(),
-      `${process.pid}`,
-      expect.stringMatching(/^\d+ (s|min|min \d+ s) ago\n\d{4}-/),
-    ]);
-    const unreported = await getRow("Active jobs", "old").locator("td").allInnerTexts();
-    expect(unreported.slice(1)).toEqual(["–", "–", "–"]);
+    const getActive = (hasText: string) =>
+      page.getByRole("region", { name: "Active jobs" }).locator("summary", { hasText }).innerText();
+    expect(await getActive("urgent")).toMatch(/^urgent\s+high priority\s*: started \d.* ago/);
+    expect(await getActive("urgent")).toContain(`host ${hostname()}, process ${process.pid}`);
+    expect(await getActive("old")).toMatch(/^old\s+host unknown, process unknown$/);
     expect(await page.locator("summary", { hasText: "bounced" }).innerText()).toContain(
       "low priority",
     );
