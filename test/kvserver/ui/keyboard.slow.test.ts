@@ -55,7 +55,7 @@ describe.skipIf(chromiumPath === null)("the admin UI by keyboard", () => {
       await fail(new Queue(clerk, "mail"), ["mail-1", "mail-2"]);
       await fail(new Queue(clerk, "sms"), ["sms-1", "sms-2"]);
     });
-    await page.getByText("sms-1", { exact: true }).waitFor();
+    await page.locator("summary", { hasText: "sms-1" }).waitFor();
     expect(await countTabStops(page, "main")).toBe(1);
     await page.getByRole("link", { name: "Locks" }).focus();
     await press(page, "Tab");
