@@ -116,6 +116,8 @@ export function formatStatus(nodes: readonly NodeStatus[]): string {
     if (status?.clusterId && status.clusterId !== clusterId)
       return `belongs to cluster ${status.clusterId}`;
     if (status?.waitingFor) return status.waitingFor;
+    if (status?.role === "leader" && findings.some((finding) => finding.id === "no-leader"))
+      return "has lost its quorum";
     if (status !== null && isBrief(status))
       return `details require ${stateMachine === null ? "permission to read all keys" : "a client certificate"}`;
     if (problem && address) return problem.replace(address, `node ${id}`); // The row has the address.

@@ -50,6 +50,20 @@ describe.skipIf(chromiumPath === null)("the admin UI in an incident", () => {
     await page.getByRole("banner").getByText("node 1").waitFor();
   });
 
+  test("a removed node stays up for an open page, which learns of the removal", async () => {
+    const cluster = await startProcesses(3, [], { admin: true });
+    const id = await cluster.follower();
+    const { page } = await openPage(browser, cluster.adminUrl(id));
+    await page.getByRole("heading", { name: "Tolerates 1" }).waitFor();
+    const clerk = cluster.clerk();
+    await clerk.members.remove(id);
+    await clerk.close();
+    await page.getByRole("heading", { name: `Node ${id} was removed` }).waitFor();
+    expect(await page.getByText("quorum").count()).toBe(0);
+    await page.close();
+    expect((await cluster.processes.get(id)!.exited).code).toBe(78);
+  });
+
   test("locks are marked as stale without a quorum", async () => {
     const cluster = await startProcesses(3, [], { admin: true });
     await cluster.clerk().lock("import");

@@ -1,4 +1,5 @@
 import { expect, test } from "vitest";
+import { formatStatus } from "../../../../cli/status.js";
 import type { ClusterView } from "../../../../cluster/admin/clusterView.js";
 import { buildOverview } from "../../../../cluster/admin/http/overview.js";
 import type { NodeStatus } from "../../../../proto/nodeStatus.js";
@@ -41,6 +42,11 @@ test.each([
   const { leader, nodes } = createOverview(statuses);
   expect(leader).toBe(null);
   expect(nodes.map(({ role }) => role)).not.toContain("leader");
+});
+
+test("the status command marks a leader that has lost its quorum", () => {
+  const table = formatStatus(createStatuses(3, {}, "timed out", "timed out"));
+  expect(table).toMatch(/^0 .* leader .* has lost its quorum$/m);
 });
 
 test("leader-only metrics are unknown while the leader is unreachable", () => {
