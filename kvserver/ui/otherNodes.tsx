@@ -2,6 +2,7 @@
 
 import { useContext } from "preact/hooks";
 import type { NodeView, Overview } from "../../cluster/admin/apiTypes.js";
+import { Words } from "./command.js";
 import { knowsCluster, LiveContext } from "./live.js";
 
 const wildcards = ["0.0.0.0", "[::]"];
@@ -79,13 +80,14 @@ function OtherNode({ node, self }: OtherNodeProps) {
   const sshHost = isLoopbackName(host) ? "HOST" : host.replaceAll(/[[\]]/g, "");
   const listenHost = isWildcard ? "127.0.0.1" : url.hostname;
   const forward = `${localPort}:${listenHost}:${port}`;
+  const quotedForward = forward.includes("[") ? `"${forward}"` : forward;
   const isKnown = sshHost !== "HOST" && /^\w[\w.:-]*$/.test(sshHost);
   return (
     <>
       Node {node.id} on {isKnown ? host : "its machine (HOST)"} listens on {url.host}. Open a
       tunnel, and then {linkTo(`127.0.0.1:${localPort}`)}:
       <code class="command">
-        ssh -L {forward.includes("[") ? `"${forward}"` : forward} {isKnown ? sshHost : "HOST"}
+        <Words text={`ssh -L ${quotedForward} ${isKnown ? sshHost : "HOST"}`} />
       </code>
     </>
   );

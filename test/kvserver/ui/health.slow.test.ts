@@ -36,6 +36,14 @@ async function expectOnEveryTab(page: Page, headline: string): Promise<void> {
   }
 }
 
+/** Advances the clock to the next poll, and returns its request, which is left unanswered. */
+async function holdNextPoll(page: Page): Promise<Route> {
+  let held: Route | undefined;
+  await page.route("**/api/overview", (route) => void (held = route), { times: 1 });
+  await page.clock.runFor(1_000);
+  return eventually("the next poll", async () => held);
+}
+
 describe.skipIf(chromiumPath === null)("the Health tab", () => {
   let browser: Browser;
   beforeAll(async () => void (browser = await startBrowser()));
@@ -72,7 +80,7 @@ describe.skipIf(chromiumPath === null)("the Health tab", () => {
   /** Opens a recorded state. The page's timers advance only through `page.clock`. */
   async function openRecorded(name: string, changes: Partial<Overview> = {}): Promise<Page> {
     const server = createStateServer();
-    onTestFinished(() => void server.close().closeAllConnections());
+    onTestFinished(() => server.close().closeAllConnections());
     const { page } = await openPage(browser, "about:blank");
     await page.clock.install({ time: 0 });
     await page.clock.pauseAt(Date.now());
@@ -87,14 +95,6 @@ describe.skipIf(chromiumPath === null)("the Health tab", () => {
     });
     await page.clock.runFor(1);
     return page;
-  }
-
-  /** Advances the clock to the next poll, and returns its request, which is left unanswered. */
-  async function holdNextPoll(page: Page): Promise<Route> {
-    let held: Route | undefined;
-    await page.route("**/api/overview", (route) => void (held = route), { times: 1 });
-    await page.clock.runFor(1_000);
-    return eventually("the next poll", async () => held);
   }
 
   test("a node that has not polled its peers yet is connecting, and claims nothing", async () => {

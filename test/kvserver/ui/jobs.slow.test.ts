@@ -13,6 +13,12 @@ const viewport = { width: 320, height: 600 };
 const quietly = { onError: () => {} };
 const hang = () => new Promise(() => {});
 
+const fail = () => Promise.reject(new Error("the bank is closed"));
+
+async function runCommand(entry: Locator, action: string): Promise<string> {
+  return paste(await entry.locator(".command", { hasText: `queue ${action}` }).innerText());
+}
+
 describe.skipIf(chromiumPath === null)("the Jobs tab", () => {
   let browser: Browser;
   let cluster: InProcessCluster;
@@ -32,10 +38,12 @@ describe.skipIf(chromiumPath === null)("the Jobs tab", () => {
     await page.getByRole("link", { name: "Jobs" }).click();
   });
 
-  afterEach(async () => {
+  async function expectCleanPage(): Promise<void> {
     expect(await page.evaluate("document.documentElement.scrollWidth")).toBe(viewport.width);
     expect(warnings).toEqual([]);
-  });
+  }
+
+  afterEach(expectCleanPage);
 
   afterAll(async () => {
     await browser?.close();
@@ -48,10 +56,6 @@ describe.skipIf(chromiumPath === null)("the Jobs tab", () => {
     const entry = page.locator("details", { hasText });
     await entry.locator("summary").click();
     return entry;
-  }
-
-  async function runCommand(entry: Locator, action: string): Promise<string> {
-    return paste(await entry.locator(".command", { hasText: `queue ${action}` }).innerText());
   }
 
   test("links a queue to the job that hangs, and to the command that cancels it", async () => {
@@ -125,7 +129,6 @@ describe.skipIf(chromiumPath === null)("the Jobs tab", () => {
 
   test("labels the error of a cron job's previous run", async () => {
     let runs = 0;
-    const fail = () => Promise.reject(new Error("the bank is closed"));
     await new Promise<void>((resolve) => {
       const job = () => (runs++ === 0 ? fail() : (resolve(), hang()));
       cron(clerk, "rates", "* * * * * *", job, quietly);

@@ -118,13 +118,13 @@ describe.skipIf(chromiumPath === null)("a login to the admin UI", () => {
     const { page } = await openPage(browser, `http://127.0.0.1:${cluster.node(0).adminPort}/#keys`);
     await cluster.node(1).stop();
     await page.getByRole("status").getByText("The data below may be stale").waitFor();
+    const getColor = (selector: string) =>
+      page.evaluate(`getComputedStyle(document.querySelector("${selector}")).color`);
     for (const name of ["Keys", "Jobs", "Locks"]) {
       await page.getByRole("navigation", { name: "Views" }).getByRole("link", { name }).click();
       await page.locator("[aria-current=page]", { hasText: name }).waitFor();
       await page.getByText("To log in").waitFor();
-      const dimmed = await page.evaluate(`[...document.querySelectorAll("main *")]
-        .filter((it) => it.textContent.includes("To log in") && getComputedStyle(it).opacity !== "1").length`);
-      expect(dimmed).toBe(0);
+      expect(await getColor(".login-advice")).toBe(await getColor("body"));
     }
   });
 });

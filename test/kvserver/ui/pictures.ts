@@ -127,7 +127,8 @@ async function take(browser: Browser, incident: IncidentName, wanted: readonly S
       await page.waitForURL(address);
       await page.goto(`${address}${view}`);
       await page.locator(last).waitFor();
-      if (name === "jobs") await page.locator("summary").last().click();
+      if (name === "jobs")
+        await page.getByRole("region", { name: "Dead letters" }).locator("summary").last().click();
       await sleep(2000);
       await page.getByText("≥").first().waitFor({ state: "detached" });
       const { y, height } = (await page.locator(last).boundingBox())!;

@@ -67,6 +67,9 @@ async function addClaim(clerk: Namespace, name: string, id: string, claim: strin
   await store.put(keys.claim, claim, { lease });
 }
 
+const addMany = (addOne: (at: number) => unknown) =>
+  Promise.all(Array.from({ length: 150 }, (_, at) => addOne(at)));
+
 test("agrees with the recipes' own readers", async () => {
   const { clerk, read } = await start();
   const queue = await addDeadLetter(clerk, "mail", "é/1");
@@ -145,8 +148,6 @@ test("limits the search for failing jobs, and takes no active job for a lost one
       .put(keys.record, JSON.stringify({ position, attempts: 1, losses: 0, error }))
       .commit();
   };
-  const addMany = (addOne: (at: number) => unknown) =>
-    Promise.all(Array.from({ length: 150 }, (_, at) => addOne(at)));
   await addMany((at) => add("a", at, "failed"));
   // A full store writes a claim without its mark, so the two lists differ.
   await addMany((at) =>
