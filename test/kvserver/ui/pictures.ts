@@ -28,7 +28,7 @@ const keysView = `#keys?prefix=${base64("shop/")}&key=${base64("shop/limits")}`;
 const screenshots: readonly Screenshot[] = [
   { name: "healthy", incident: "none", last: ".rates" },
   { name: "keys", incident: "none", last: ".key", view: keysView },
-  { name: "jobs", incident: "none", last: ".jobs", view: "#jobs" },
+  { name: "jobs", incident: "none", last: ".jobs > .stack[data-list]", view: "#jobs" },
   { name: "locks", incident: "none", last: "main > *", view: "#locks" },
   { name: "slow-disk", incident: "slowDisk", last: ".nodes" },
   { name: "nodes-gone", incident: "nodesDown", last: ".nodes", colorScheme: "dark" },
