@@ -8,11 +8,10 @@ import {
   getId,
   getPriority,
   getWorkerKey,
-  parsePosition,
   prefixes,
 } from "../../../clerk/recipes/queue/keys.js";
 import { keyAfter, prefixRange, type KvEntry, type RangeRead } from "../../../proto/keyValue.js";
-import { decodeValue, toNumber, toText } from "./jobValues.js";
+import { decodeValue, getPosition, toNumber, toText } from "./jobValues.js";
 import { formatKey } from "./keyText.js";
 import type { ActiveJobView } from "./storeApiTypes.js";
 
@@ -76,7 +75,7 @@ export class ActiveJobReader {
     while (this.#isWithinLimits) {
       const { entries, more } = await this.#read({ ...range, limit: maxClaimsPerRead });
       for (const entry of entries) {
-        const position = parsePosition(Buffer.from(entry.key).toString("utf8", queueKey.length));
+        const position = getPosition(queueKey, entry);
         if (position !== undefined) oldest.push({ position, entry });
       }
       oldest.sort((a, b) => a.entry.createRevision - b.entry.createRevision);

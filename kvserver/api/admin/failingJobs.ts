@@ -7,13 +7,12 @@ import {
   getKeys,
   getPriority,
   getTime,
-  parsePosition,
   parseRecord,
   prefixes,
 } from "../../../clerk/recipes/queue/keys.js";
 import { MiB } from "../../../lib/bytes.js";
 import { prefixRange, type RangeRead, type Result } from "../../../proto/keyValue.js";
-import { decodeValue, join, toErrorText } from "./jobValues.js";
+import { decodeValue, getPosition, join, toErrorText } from "./jobValues.js";
 import { formatKey } from "./keyText.js";
 import type { FailingJobView, QueueFailures } from "./storeApiTypes.js";
 
@@ -87,9 +86,7 @@ export class FailingJobReader {
       ranges.map((range) => ({ ...range, keysOnly: true, limit: maxCandidates })),
     );
     const [claimed = [], started = [], ...lanes] = pages.map(({ entries }) =>
-      entries.flatMap(
-        ({ key }) => parsePosition(Buffer.from(key).toString("utf8", queueKey.length)) ?? [],
-      ),
+      entries.flatMap((entry) => getPosition(queueKey, entry) ?? []),
     );
     // A position after the last claim that was read may have a claim too.
     const isUnclaimed = (position: string): boolean =>

@@ -14,7 +14,6 @@ import {
   getLanes,
   getPriority,
   getTime,
-  parsePosition,
   pauseKey,
   prefixes,
   priorities,
@@ -46,6 +45,7 @@ import { ActiveJobReader } from "./activeJobs.js";
 import { FailingJobReader, noFailures } from "./failingJobs.js";
 import {
   decodeValue,
+  getPosition,
   join,
   maxErrorLength,
   parseUntrusted,
@@ -174,9 +174,7 @@ class JobScan {
       limit: 1,
     });
     const getPositions = ({ entries }: ReadResult) =>
-      entries.flatMap(
-        ({ key }) => parsePosition(Buffer.from(key).toString("utf8", queue.key.length)) ?? [],
-      );
+      entries.flatMap((entry) => getPosition(queue.key, entry) ?? []);
     const [
       [pause, started, dead, workers, active],
       activeNotDue,

@@ -1,5 +1,6 @@
 /** Any client may have written the keys of queues and cron jobs. These functions validate, shorten and escape their values. */
 
+import { parsePosition } from "../../../clerk/recipes/queue/keys.js";
 import { KiB } from "../../../lib/bytes.js";
 import { escapeControls } from "../../../lib/escape.js";
 import type { KvEntry } from "../../../proto/keyValue.js";
@@ -21,6 +22,11 @@ export function parseUntrusted<Fields>(entry: KvEntry | undefined): Partial<Fiel
   } catch {
     return {};
   }
+}
+
+/** Returns the job position that ends an entry's key, or undefined if the key is malformed. */
+export function getPosition(queueKey: Buffer, { key }: KvEntry): string | undefined {
+  return parsePosition(Buffer.from(key).toString("utf8", queueKey.length));
 }
 
 export function toText(value: unknown): string | null {
