@@ -1,14 +1,12 @@
 /** Measures the rendered page, so that whatever a recorded state shows is covered without a test of its own. */
 
-import type { Server } from "node:http";
-import type { Browser, Page } from "playwright-core";
-import { afterAll, afterEach, beforeAll, describe, expect, test } from "vitest";
+import type { Page } from "playwright-core";
+import { describe, expect, test } from "vitest";
 import { loginAdvice } from "../../../cluster/admin/http/httpAuth.js";
-import { listenOnLoopback } from "../../support/listen.js";
-import { chromiumPath, openPage, startBrowser } from "./browser.js";
+import { chromiumPath } from "./browser.js";
 import { recordedState, stateNames } from "./recordedStates.js";
 import { jobs } from "./recordedStore.js";
-import { createStateServer } from "./stateServer.js";
+import { useRecordedUi } from "./recordedUi.js";
 
 const base64 = (text: string): string => Buffer.from(text).toString("base64url");
 
@@ -139,38 +137,20 @@ async function expectLegible(page: Page): Promise<void> {
 }
 
 describe.skipIf(chromiumPath === null)("the admin UI is legible and can be touched", () => {
-  let server: Server;
-  let browser: Browser;
-  let address: string;
-
-  beforeAll(async () => {
-    server = createStateServer();
-    address = `http://127.0.0.1:${await listenOnLoopback(server)}`;
-    browser = await startBrowser();
-  });
-
-  afterEach(async () => {
-    await Promise.all(browser.contexts().map((context) => context.close()));
-  });
-
-  afterAll(async () => {
-    await browser?.close();
-    server.closeAllConnections();
-    server.close();
-  });
+  const ui = useRecordedUi();
 
   async function visitStoreViews(page: Page, state: string, check: () => Promise<void>) {
     for (const [view, loaded] of Object.entries(storeViews)) {
-      await page.goto(`${address}/${state}/#${view}`);
+      await page.goto(`/${state}/#${view}`);
       await page.locator(loaded).waitFor();
       await check();
     }
   }
 
   test("on Health, in every state", async () => {
-    const { page } = await openPage(browser, "about:blank");
+    const { page } = await ui.open("about:blank");
     for (const name of stateNames) {
-      await page.goto(`${address}/${name}/`, { waitUntil: "commit" });
+      await page.goto(`/${name}/`, { waitUntil: "commit" });
       await page.getByText("Served by").waitFor();
       // A node that doesn't know its cluster shows no cards.
       if ((await page.locator(".nodes").isVisible()) && recordedState(name).events.length > 0)
@@ -180,19 +160,19 @@ describe.skipIf(chromiumPath === null)("the admin UI is legible and can be touch
   });
 
   test.each(["healthy", "noLeader"])("on the store's tabs: %s", async (state) => {
-    const { page } = await openPage(browser, "about:blank");
+    const { page } = await ui.open("about:blank");
     await visitStoreViews(page, state, () => expectLegible(page));
   });
 
   test("on a tablet", async () => {
-    const { page } = await openPage(browser, "about:blank", { hasTouch: true });
+    const { page } = await ui.open("about:blank", { hasTouch: true });
     await visitStoreViews(page, "healthy", async () => {
       expect.soft(await run(page, findSmallTargets, findOverflow), page.url()).toEqual([]);
     });
   });
 
   test("when a card or the whole page is stale, which dims its text", async () => {
-    const { page } = await openPage(browser, `${address}/healthy/#locks`);
+    const { page } = await ui.open("/healthy/#locks");
     await page.locator(".locks").waitFor();
     const fresh = await getColor(page, "td");
     await page.route("**/api/leases", (route) => route.fulfill({ status: 429, body: "Busy." }));
@@ -202,7 +182,7 @@ describe.skipIf(chromiumPath === null)("the admin UI is legible and can be touch
 
     await page.getByRole("link", { name: "Health" }).click();
     await page.context().setOffline(true);
-    server.closeAllConnections();
+    ui.server.closeAllConnections();
     await page.locator(".stale .nodes").waitFor();
     await page.getByText("ssh -L").first().waitFor();
     await expectLegible(page);
@@ -210,9 +190,9 @@ describe.skipIf(chromiumPath === null)("the admin UI is legible and can be touch
   });
 
   test("with login advice in place of stale data, which is not dimmed", async () => {
-    const { page } = await openPage(browser, "about:blank");
+    const { page } = await ui.open("about:blank");
     await page.route("**/api/leases", (route) => route.fulfill({ status: 403, body: loginAdvice }));
-    await page.goto(`${address}/noLeader/#locks`);
+    await page.goto("/noLeader/#locks");
     await page.locator(".stale .login-advice").waitFor();
     await expectLegible(page);
     expect(await getColor(page, ".login-advice")).toBe(await getColor(page, "body"));
@@ -222,9 +202,9 @@ describe.skipIf(chromiumPath === null)("the admin UI is legible and can be touch
     const id = "a-long-id/".repeat(20);
     const json = jobs(Date.now());
     json.queues.find(({ dead }) => dead > 0)!.deadLetters[0]!.id = id;
-    const { page } = await openPage(browser, "about:blank");
+    const { page } = await ui.open("about:blank");
     await page.route("**/api/jobs", (route) => route.fulfill({ json }));
-    await page.goto(`${address}/healthy/#jobs`);
+    await page.goto("/healthy/#jobs");
     await page.locator(".jobs").waitFor();
     await expectLegible(page);
     await page.setViewportSize({ width: 320, height: 800 });

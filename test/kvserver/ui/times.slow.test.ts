@@ -1,10 +1,8 @@
-import type { Server } from "node:http";
-import type { Browser, Page } from "playwright-core";
-import { afterAll, afterEach, beforeAll, describe, expect, test } from "vitest";
-import { listenOnLoopback } from "../../support/listen.js";
-import { chromiumPath, openPage, startBrowser } from "./browser.js";
+import type { Page } from "playwright-core";
+import { describe, expect, test } from "vitest";
+import { chromiumPath } from "./browser.js";
 import { jobs, keyView, leases } from "./recordedStore.js";
-import { createStateServer } from "./stateServer.js";
+import { useRecordedUi } from "./recordedUi.js";
 
 const hourMs = 3_600_000;
 const nowMs = Date.parse("2030-03-01T12:00:00Z");
@@ -13,33 +11,15 @@ const getCell = (page: Page, column: string) =>
   page.locator(`td[data-column="${column}"]`).last().innerText();
 
 describe.skipIf(chromiumPath === null)("times in the admin UI", () => {
-  let server: Server;
-  let browser: Browser;
-  let address: string;
-
-  beforeAll(async () => {
-    server = createStateServer();
-    address = `http://127.0.0.1:${await listenOnLoopback(server)}/healthy/`;
-    browser = await startBrowser();
-  });
-
-  afterEach(async () => {
-    await Promise.all(browser.contexts().map((context) => context.close()));
-  });
-
-  afterAll(async () => {
-    await browser?.close();
-    server.closeAllConnections();
-    server.close();
-  });
+  const ui = useRecordedUi();
 
   /** Opens a view on a phone in Berlin, with `json` as the response to `path`. */
   async function open(hash: string, path: RegExp, json: unknown): Promise<Page> {
     const options = { timezoneId: "Europe/Berlin", viewport: { width: 320, height: 800 } };
-    const { page } = await openPage(browser, "about:blank", options);
+    const { page } = await ui.open("about:blank", options);
     await page.clock.setFixedTime(nowMs);
     await page.route(path, (route) => route.fulfill({ json }));
-    await page.goto(address + hash);
+    await page.goto(`/healthy/${hash}`);
     return page;
   }
 

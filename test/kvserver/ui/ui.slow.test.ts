@@ -1,14 +1,11 @@
-import type { Server } from "node:http";
-import type { Browser } from "playwright-core";
-import { afterAll, afterEach, beforeAll, describe, expect, test } from "vitest";
+import { describe, expect, test } from "vitest";
 import { uiAssets } from "../../../cluster/admin/gen/uiAssets.js";
 import { maxListed } from "../../../kvserver/api/admin/storeApiTypes.js";
 import { eventually } from "../../support/eventually.js";
-import { listenOnLoopback } from "../../support/listen.js";
-import { chromiumPath, openPage, startBrowser } from "./browser.js";
+import { chromiumPath } from "./browser.js";
 import { recordedState, stateNames } from "./recordedStates.js";
 import { keyView, leases } from "./recordedStore.js";
-import { createStateServer } from "./stateServer.js";
+import { useRecordedUi } from "./recordedUi.js";
 
 test("the admin UI bundle is small enough for a slow connection", () => {
   const sizes = Object.values(uiAssets).map((text) => Buffer.byteLength(text));
@@ -16,36 +13,18 @@ test("the admin UI bundle is small enough for a slow connection", () => {
 });
 
 describe.skipIf(chromiumPath === null)("the admin UI", () => {
-  let server: Server;
-  let browser: Browser;
-  let address: string;
-
-  beforeAll(async () => {
-    server = createStateServer();
-    address = `http://127.0.0.1:${await listenOnLoopback(server)}`;
-    browser = await startBrowser();
-  });
-
-  afterEach(async () => {
-    await Promise.all(browser.contexts().map((context) => context.close()));
-  });
-
-  afterAll(async () => {
-    await browser?.close();
-    server.closeAllConnections();
-    server.close();
-  });
+  const ui = useRecordedUi();
 
   test("shows how often an event has occurred", async () => {
     const name = stateNames.find((it) => recordedState(it).events.some(({ history }) => history));
-    const { page } = await openPage(browser, `${address}/${name}/`);
+    const { page } = await ui.open(`/${name}/`);
     expect(await page.getByText("Node 1 is overloaded").textContent()).toContain(
       "(7 times, first ",
     );
   });
 
   test.each(stateNames)("shows the diagnosis first: %s", async (name) => {
-    const { page, warnings } = await openPage(browser, `${address}/${name}/`);
+    const { page, warnings } = await ui.open(`/${name}/`);
     const { sentence, findings, verdict } = recordedState(name).overview;
     await page.getByRole("heading", { level: 1, name: sentence }).waitFor();
     const text = (await page.getByRole("status").textContent())!.toLowerCase();
@@ -60,7 +39,7 @@ describe.skipIf(chromiumPath === null)("the admin UI", () => {
   });
 
   test("shows a custom state machine's name and backlog, and none of the store's views", async () => {
-    const { page } = await openPage(browser, `${address}/stuckStateMachine/#keys`);
+    const { page } = await ui.open("/stuckStateMachine/#keys");
     await page.getByText("State machine “counter”").waitFor();
     // It has no name, so the start of its ID identifies it.
     await page.getByRole("banner").getByText("cluster 5f0c2a9e").waitFor();
@@ -71,7 +50,7 @@ describe.skipIf(chromiumPath === null)("the admin UI", () => {
   });
 
   test("lists unreachable nodes and broken links, even without a leader", async () => {
-    const { page } = await openPage(browser, `${address}/noLeader/`);
+    const { page } = await ui.open("/noLeader/");
     await page.getByRole("heading", { level: 1, name: "no leader" }).waitFor();
     expect(await page.getByRole("row", { name: "unreachable" }).count()).toBe(3);
     const matrix = page.getByRole("region", { name: "Connectivity" });
@@ -82,10 +61,10 @@ describe.skipIf(chromiumPath === null)("the admin UI", () => {
   });
 
   test("reports that its node is unreachable, and links to the other nodes", async () => {
-    const { page } = await openPage(browser, `${address}/healthy/`);
+    const { page } = await ui.open("/healthy/");
     await page.getByText("Healthy").waitFor();
     await page.context().setOffline(true);
-    server.closeAllConnections();
+    ui.server.closeAllConnections();
     await page.getByRole("heading", { name: "Node 0 has not responded since" }).waitFor();
     expect(await page.getByRole("status").textContent()).toContain(
       "ssh -L 30016:127.0.0.1:30016 10.0.0.12",
@@ -97,18 +76,18 @@ describe.skipIf(chromiumPath === null)("the admin UI", () => {
   test("does not advise a command that needs a running node when the only embedded node is down", async () => {
     const { overview } = recordedState("healthy");
     const json = { ...overview, isEmbedded: true, nodes: overview.nodes.slice(0, 1) };
-    const { page } = await openPage(browser, "about:blank");
+    const { page } = await ui.open("about:blank");
     await page.route("**/api/overview", async (route) => {
       await page.route(/livez|api/, (later) => later.abort());
       await route.fulfill({ json });
     });
-    await page.goto(`${address}/healthy/`);
+    await page.goto("/healthy/");
     await page.getByText("The cluster has no other node").waitFor();
     expect(await page.getByRole("status").textContent()).not.toContain("doctor");
   });
 
   test("has no layout shift when its numbers update", async () => {
-    const { page } = await openPage(browser, `${address}/slowDisk/`);
+    const { page } = await ui.open("/slowDisk/");
     await page.getByText("Node 2 joined").waitFor();
     await page.getByText("Storage quota is reached").waitFor();
     // Certificates that expire in a year or more are not worth a line.
@@ -129,7 +108,7 @@ describe.skipIf(chromiumPath === null)("the admin UI", () => {
   });
 
   test("shows the metrics at a time selected with the arrow keys", async () => {
-    const { page } = await openPage(browser, `${address}/flood/`);
+    const { page } = await ui.open("/flood/");
     const total = page.getByRole("row", { name: "total" }).getByRole("cell").nth(1);
     await page.getByRole("table", { name: "Write latency" }).focus();
     await eventually("a time before the load spike", async () => {
@@ -144,7 +123,7 @@ describe.skipIf(chromiumPath === null)("the admin UI", () => {
   });
 
   test("finds a key using only the keyboard", async () => {
-    const { page } = await openPage(browser, `${address}/healthy/`);
+    const { page } = await ui.open("/healthy/");
     await page.getByText("Healthy").waitFor();
     await page.keyboard.press("/");
     await page.locator("input:focus").waitFor();
@@ -165,7 +144,7 @@ describe.skipIf(chromiumPath === null)("the admin UI", () => {
   });
 
   test("formats JSON without changing it, and links back to the prefixes and their sizes", async () => {
-    const { page } = await openPage(browser, `${address}/healthy/#keys`);
+    const { page } = await ui.open("/healthy/#keys");
     await page.getByRole("link", { name: "config/ 4 keys" }).click();
     await page.getByRole("link", { name: "limits" }).click();
     const value = page.locator("pre").first();
@@ -184,7 +163,7 @@ describe.skipIf(chromiumPath === null)("the admin UI", () => {
   });
 
   test("renders untrusted keys and values as text", async () => {
-    const { page, warnings } = await openPage(browser, `${address}/healthy/#keys`);
+    const { page, warnings } = await ui.open("/healthy/#keys");
     await page.getByRole("link", { name: "guests/" }).click();
     await page.getByRole("link", { name: "<script>" }).click();
     await page.getByRole("link", { name: "onerror" }).click();
@@ -195,7 +174,7 @@ describe.skipIf(chromiumPath === null)("the admin UI", () => {
   });
 
   test("shows lock holders and watchers", async () => {
-    const { page } = await openPage(browser, `${address}/healthy/#locks`);
+    const { page } = await ui.open("/healthy/#locks");
     const lock = page.getByRole("row", { name: "locks/import" });
     await lock.waitFor();
     expect((await lock.getByRole("cell").allTextContents()).slice(1, 5)).toEqual([
@@ -215,7 +194,7 @@ describe.skipIf(chromiumPath === null)("the admin UI", () => {
   });
 
   test("lists leases with only reserved keys last, by their first key and a count", async () => {
-    const { page } = await openPage(browser, `${address}/healthy/`);
+    const { page } = await ui.open("/healthy/");
     const list = leases(Date.now());
     const reserved = [1, 5, maxListed.keysPerLease].map((length) => ({
       ...list.leases[2]!,
@@ -225,7 +204,7 @@ describe.skipIf(chromiumPath === null)("the admin UI", () => {
     }));
     list.leases.unshift(...reserved);
     await page.route("**/api/leases", (route) => route.fulfill({ json: list }));
-    await page.goto(`${address}/healthy/#locks`);
+    await page.goto("/healthy/#locks");
     const cells = page.locator("section", { hasText: "Other leases" }).locator("td:first-child");
     await cells.first().waitFor();
     expect(await cells.allInnerTexts()).toEqual([
@@ -237,7 +216,7 @@ describe.skipIf(chromiumPath === null)("the admin UI", () => {
   });
 
   test("says that the locks are stale when its node stops responding", async () => {
-    const { page } = await openPage(browser, `${address}/healthy/#locks`);
+    const { page } = await ui.open("/healthy/#locks");
     await page.getByRole("row", { name: "locks/import" }).waitFor();
     await page.route("**/api/leases", (route) => route.abort());
     expect(await page.getByText("is not responding").textContent()).toContain("stale");
@@ -248,7 +227,7 @@ describe.skipIf(chromiumPath === null)("the admin UI", () => {
     { path: "timeline", card: "Recent events" },
     { path: "forecast", card: "Expiry and capacity forecast" },
   ])("marks a card of Health as stale when its request fails: $card", async ({ path, card }) => {
-    const { page } = await openPage(browser, `${address}/healthy/`);
+    const { page } = await ui.open("/healthy/");
     await page.getByText("Healthy").waitFor();
     await page.waitForResponse(`**/api/${path}`);
     await page.route(`**/api/${path}`, (route) => route.fulfill({ status: 429, body: "Busy." }));
@@ -257,15 +236,15 @@ describe.skipIf(chromiumPath === null)("the admin UI", () => {
   });
 
   test("names the status of a proxy's error page, instead of showing its source", async () => {
-    const { page } = await openPage(browser, `${address}/healthy/`);
+    const { page } = await ui.open("/healthy/");
     const reply = { status: 414, contentType: "text/html", body: "<html><h1>nginx</h1></html>" };
     await page.route("**/api/key?*", (route) => route.fulfill(reply));
-    await page.goto(`${address}/healthy/#keys?key=eA`);
+    await page.goto("/healthy/#keys?key=eA");
     expect(await page.locator(".key .trouble").textContent()).toMatch(/status 414 .*Too Long\.$/);
   });
 
   test("does not show the previous key while the selected one loads", async () => {
-    const { page } = await openPage(browser, `${address}/healthy/#keys`);
+    const { page } = await ui.open("/healthy/#keys");
     await page.getByRole("link", { name: "config/ 4 keys" }).click();
     await page.getByRole("link", { name: "features/" }).click();
     await page.getByRole("link", { name: "dark-mode" }).click();
@@ -278,12 +257,12 @@ describe.skipIf(chromiumPath === null)("the admin UI", () => {
   });
 
   test("says when a list may be incomplete", async () => {
-    const { page } = await openPage(browser, `${address}/healthy/`);
+    const { page } = await ui.open("/healthy/");
     const list = leases(Date.now());
     list.leases[0]!.keys = Array.from({ length: maxListed.keysPerLease }, (_, at) => `k${at}`);
     list.watchers = Array.from({ length: maxListed.watchers }, () => list.watchers[0]!);
     await page.route("**/api/leases", (route) => route.fulfill({ json: list }));
-    await page.goto(`${address}/healthy/#locks`);
+    await page.goto("/healthy/#locks");
     await page.getByText("Only 20 keys of each lease are examined").waitFor();
     await page.getByText("the 1,000 with the most lag").waitFor();
 
@@ -294,13 +273,13 @@ describe.skipIf(chromiumPath === null)("the admin UI", () => {
       isTruncated: false,
     }));
     await page.route("**/api/key?*", (route) => route.fulfill({ json: view }));
-    await page.goto(`${address}/healthy/#keys?key=eA`);
+    await page.goto("/healthy/#keys?key=eA");
     expect(await page.getByText("Only the latest").textContent()).toContain("50 versions");
   });
 
   test("keeps the period on the last line of a wrapped command", async () => {
     const viewport = { width: 320, height: 800 };
-    const { page } = await openPage(browser, `${address}/expiredCertificate/`, { viewport });
+    const { page } = await ui.open("/expiredCertificate/", { viewport });
     const command = page.locator(".findings code").last();
     const [code, paragraph] = [
       await command.boundingBox(),
@@ -311,7 +290,7 @@ describe.skipIf(chromiumPath === null)("the admin UI", () => {
 
   test("fits on a phone", async () => {
     const viewport = { width: 390, height: 844 };
-    const { page } = await openPage(browser, `${address}/twoOfFiveGone/`, { viewport });
+    const { page } = await ui.open("/twoOfFiveGone/", { viewport });
     for (const view of ["Health", "Keys", "Jobs", "Locks and watchers"]) {
       await page.getByRole("link", { name: view }).click();
       await page.getByRole("main").locator("section").first().waitFor();
