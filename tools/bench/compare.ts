@@ -8,7 +8,14 @@ import { parseArgs } from "node:util";
 import { getErrorMessage } from "../../lib/errors.js";
 import { costs, type Cost } from "./comparison/costs.js";
 import { compareDecoding } from "./comparison/decode.js";
-import { callNames, compareRates, startSide, warmUp, type CallName } from "./comparison/rates.js";
+import {
+  callNames,
+  compareRates,
+  startSide,
+  warmUp,
+  type CallName,
+  type Side,
+} from "./comparison/rates.js";
 import { formatFigure, median, type Sample } from "./support/results.js";
 import { orUsage } from "./support/usage.js";
 
@@ -82,9 +89,10 @@ async function runRates(): Promise<void> {
   });
   if (rates.length === 0) return;
   const value = Buffer.alloc(Number(values.value), 7);
-  const sides = await Promise.all(
-    checkouts.map((checkout, at) => startSide(checkout, value, values.watch && at === 0)),
-  );
+  const sides: Side[] = [];
+  // Clusters that start together could choose the same free port.
+  for (const [at, checkout] of checkouts.entries())
+    sides.push(await startSide(checkout, value, values.watch && at === 0));
   for (const name of new Set(rates.map((rate) => rate.name)))
     if (name !== "rpc") await warmUp(sides, name, scale);
   for (const { work, name, inFlight } of rates) {
