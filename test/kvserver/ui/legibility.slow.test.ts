@@ -136,16 +136,16 @@ async function expectLegible(page: Page): Promise<void> {
   expect.soft([...new Set(faults)], page.url()).toEqual([]);
 }
 
+async function visitStoreViews(page: Page, state: string, check: () => Promise<void>) {
+  for (const [view, loaded] of Object.entries(storeViews)) {
+    await page.goto(`/${state}/#${view}`);
+    await page.locator(loaded).waitFor();
+    await check();
+  }
+}
+
 describe.skipIf(chromiumPath === null)("the admin UI is legible and can be touched", () => {
   const ui = useRecordedUi();
-
-  async function visitStoreViews(page: Page, state: string, check: () => Promise<void>) {
-    for (const [view, loaded] of Object.entries(storeViews)) {
-      await page.goto(`/${state}/#${view}`);
-      await page.locator(loaded).waitFor();
-      await check();
-    }
-  }
 
   test("on Health, in every state", async () => {
     const { page } = await ui.open("about:blank");
