@@ -75,8 +75,9 @@ for (let position = first, hasFailed = true; hasFailed; position += stride) {
   await run().catch(record);
   hasFailed = faults.disarm();
   if (nodes.length > 0) await count().catch(record);
+  const mayStop = code === "EIO" || /^(write|f\w*sync)$/.test(faults.getFailedCall());
   // A restart shows what is on disk, and the shutdown before it reports a failure in the background.
-  if (errors.length > 0 || !hasFailed || /^(write|f\w*sync)$/.test(faults.getFailedCall())) {
+  if (errors.length > 0 || !hasFailed || mayStop) {
     await resize(0);
     await open();
     // A longer log takes more calls to recover, so a sweep that kept the store might never reach the last call.
