@@ -224,7 +224,7 @@ test("retains nothing of a function that has returned, or that hangs after a can
       async (tx) => {
         remember(tx);
         await get();
-        void tx.get("a");
+        tx.get("a").catch(() => {});
         // The default reason has a stack trace, which would retain this function.
         controller.abort("cancelled");
         await new Promise(() => {});
