@@ -3,7 +3,12 @@ import { HttpCall, type HttpCallOwner, type HttpRequest } from "../http/httpCall
 import type { HeaderList } from "../http/transport.js";
 import type { RegisteredMethod } from "../server/methodTable.js";
 import type { CallStatus } from "../status.js";
-import { formatStatus, replyHeaders, withMetadata } from "./grpcHeaders.js";
+import {
+  formatStatus,
+  maxGrpcErrorHeaderBytes,
+  replyHeaders,
+  withMetadata,
+} from "./grpcHeaders.js";
 import { GzipReplies } from "./gzipReplies.js";
 
 /** The server side of a gRPC call. */
@@ -12,6 +17,10 @@ export class GrpcCall extends HttpCall {
     super(owner, offered, request);
     if (request.head.wantsGzipReplies && request.authError === null)
       this.http = new GzipReplies(request.stream, () => this.onReady(), owner);
+  }
+
+  protected override get maxErrorHeaderBytes(): number {
+    return maxGrpcErrorHeaderBytes;
   }
 
   protected writeHeaders(metadata: HeaderList): void {

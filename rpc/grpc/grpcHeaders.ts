@@ -1,5 +1,6 @@
 /** gRPC's use of HTTP/2 headers and trailers. */
 
+import { KiB } from "../../lib/bytes.js";
 import { ByteWriter } from "../byteWriter.js";
 import type { HeaderList } from "../http/transport.js";
 import {
@@ -16,6 +17,12 @@ import { deadlineExceeded } from "../server/serverErrors.js";
 import { noDetails, RpcError, RpcStatus, type CallStatus, type ErrorDetail } from "../status.js";
 
 export const replyHeaders: HeaderList = [":status", "200", "content-type", "application/grpc"];
+
+/**
+ * The limit on each header block of a failed call. gRPC's C core, which Python, C++, Ruby and PHP use, announces 16 KiB,
+ * but rejects a block above 8 KiB at random. The caller would then see RESOURCE_EXHAUSTED instead of the error.
+ */
+export const maxGrpcErrorHeaderBytes = 8 * KiB;
 
 /** The parsed headers of a request. */
 export interface RequestHead {

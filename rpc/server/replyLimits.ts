@@ -1,5 +1,5 @@
 /**
- * Limits a reply's metadata and status, identically on every transport. Sizes are those of HTTP/2 header lists, the
+ * Limits a reply's metadata and status by the same rules on every transport. Sizes are those of HTTP/2 header lists, the
  * largest encoding, so whatever passes also fits in an mprpc header.
  */
 
@@ -107,6 +107,7 @@ export function findOmission(
   controller: MprpcController,
   hasSentHeaders: boolean,
   { details, headers, metadata }: CallEnding,
+  maxHeaderBytes: number,
 ): Error | null {
   // A call that has failed because of its metadata is reported as such.
   if (!controller.failed() || getReason(controller.cause) === "replyTooLarge") return null;
@@ -120,9 +121,9 @@ export function findOmission(
   if (metadata.length < controller.trailingMetadataFields.length)
     parts.push("its trailing metadata");
   if (parts.length === 0) return null;
-  const limits = `maxHeaderBytes and ${rpcLimits.maxHeaderEntries} entries`;
+  const limits = `${maxHeaderBytes} bytes and ${rpcLimits.maxHeaderEntries} entries`;
   return new Error(
-    `an error was sent without ${parts.join(" and ")}, because a header is limited to ${limits}: attach less to it`,
+    `an error was sent without ${parts.join(" and ")}, because its header is limited to ${limits}: attach less to it`,
   );
 }
 

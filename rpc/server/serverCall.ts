@@ -85,21 +85,28 @@ export class ServerCall {
     return headers;
   }
 
+  /** The protocol's limit on the metadata and status of a failed call, which applies besides `maxHeaderBytes`. */
+  protected get maxErrorHeaderBytes(): number {
+    return Infinity;
+  }
+
   /** See `fitEnding`. If the handler's outcome can't be sent, fails the call. `reporter` learns of whatever is not sent. */
   getEnding(
     maxHeaderBytes: number,
     reporter: { report(call: ServerCall, error: unknown): void },
   ): CallEnding {
     const { controller, hasSentHeaders } = this;
+    const maxErrorBytes = Math.min(maxHeaderBytes, this.maxErrorHeaderBytes);
+    const maxBytes = controller.failed() ? maxErrorBytes : maxHeaderBytes;
     let ending: CallEnding;
     try {
-      ending = fitEnding(controller, hasSentHeaders, maxHeaderBytes);
+      ending = fitEnding(controller, hasSentHeaders, maxBytes);
     } catch (error) {
       controller.setThrown(unsendable(error));
       reporter.report(this, error);
-      return fitEnding(controller, hasSentHeaders, maxHeaderBytes);
+      return fitEnding(controller, hasSentHeaders, maxErrorBytes);
     }
-    const omission = findOmission(controller, hasSentHeaders, ending);
+    const omission = findOmission(controller, hasSentHeaders, ending, maxBytes);
     if (omission !== null) reporter.report(this, omission);
     return ending;
   }

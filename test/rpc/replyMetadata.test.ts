@@ -22,7 +22,7 @@ function setBoth({ replyMetadata, trailingMetadata }: MprpcController): void {
   trailingMetadata.set("k", "trailer");
 }
 
-describe.each(Object.entries(transports))("over %s", (_name, start) => {
+describe.each(Object.entries(transports))("over %s", (name, start) => {
   test.each(["succeeds", "fails"])(
     "headers and trailers stay apart when a unary call or an empty stream %s",
     async (outcome) => {
@@ -102,10 +102,13 @@ describe.each(Object.entries(transports))("over %s", (_name, start) => {
     expect((await collect(watch(channel))).error).toBeNull();
   });
 
+  // Over gRPC, an error has half as much space.
+  const [largeBytes, maxTextLength] = name === "gRPC" ? [4500, 650] : [9000, 1024];
+
   test.each([
     ["its message is truncated", "😀".repeat(9000), 10, 10, { details: 1, trailer: true }],
     ["its details are dropped", "no", 20_000, 10, { details: 0, trailer: true }],
-    ["its metadata is dropped", "no", 9000, 9000, { details: 1, trailer: false }],
+    ["its metadata is dropped", "no", largeBytes, largeBytes, { details: 1, trailer: false }],
   ])("an oversized error keeps its code, and %s", async (_, text, detail, value, expected) => {
     const { feed, channel } = await start();
     feed.get = (_request, controller) => {
@@ -116,7 +119,7 @@ describe.each(Object.entries(transports))("over %s", (_name, start) => {
     const controller = new MprpcController();
     await expect(get(channel, "", controller)).rejects.toMatchObject({
       code: "NOT_FOUND",
-      message: text.slice(0, 1024),
+      message: text.slice(0, maxTextLength),
     });
     const trailer = controller.trailingMetadata.has("k");
     expect({ details: controller.details.length, trailer }).toEqual(expected);
