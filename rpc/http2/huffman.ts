@@ -34,9 +34,13 @@ for (let bits = 1; bits <= maxBits; bits++) {
   limits[bits] = code;
 }
 
+/** Holds all but the longest texts. Space from Node's pool would be kept alive by the application's small Buffers. */
+const scratch = Buffer.allocUnsafeSlow(4096);
+
 /** Decodes `bytes[start..end)`. Returns null if the encoding is invalid. */
 export function decodeHuffman(bytes: Uint8Array, start: number, end: number): string | null {
-  const text = Buffer.allocUnsafe(Math.ceil(((end - start) * 8) / 5));
+  const maxLength = Math.ceil(((end - start) * 8) / 5);
+  const text = maxLength <= scratch.length ? scratch : Buffer.allocUnsafeSlow(maxLength);
   let length = 0;
   // `at` and `last` are bit offsets.
   let at = start * 8;
