@@ -121,7 +121,7 @@ function readCurrentText(file: string): string {
   const { ino, size, ctimeMs } = statSync(file);
   const version = `${ino}:${size}:${ctimeMs}`;
   try {
-    lastReads.set(file, { version, text: readFileSync(file, "latin1") });
+    lastReads.set(file, { version, text: new TextDecoder().decode(readFileSync(file)) });
   } catch (error) {
     if (findShortage(error) === undefined || lastReads.get(file)?.version !== version) throw error;
   }

@@ -176,6 +176,16 @@ describe("mprpc-raft cert", () => {
     expect(read("node0", "ca.crt")).not.toContain(before);
   });
 
+  it("uses and rotates a CA whose files start with a byte order mark", async () => {
+    await cert("init", directory, "-f", configFile);
+    for (const name of ["ca.crt", "ca.key"])
+      writeFileSync(join(directory, name), `\uFEFF${read(name)}`);
+    await cert("node", directory, "-f", configFile, "-i", "0");
+    expect(await bothWays()).toEqual(["", ""]);
+    await cert("init", directory, "--add");
+    expect(await bothWays()).toEqual(["", ""]);
+  });
+
   it("issues everything that a new cluster needs in one command", async () => {
     expect(await errorOf("init", directory, "-f", "missing.conf")).toContain("no such file");
     await cert("init", directory, "-f", configFile);

@@ -1,4 +1,11 @@
-import { copyFileSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import {
+  copyFileSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  writeFileSync,
+} from "node:fs";
 import { join } from "node:path";
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from "vitest";
 import { createClientTlsOptions, type PeerIdentity } from "../../../rpc/index.js";
@@ -67,6 +74,18 @@ describe.runIf(hasOpenssl)("a certificate directory", () => {
     const { port } = await startProvider({ tls: { credentials: tlsDirectory(directory) } });
     const { stub } = connectKv(port, { tls: createClientTlsOptions(directory) });
     await expect(stub.Get({})).rejects.toThrow(/node.mprpc.internal/);
+  });
+
+  test("every file may start with a byte order mark", async () => {
+    own(node);
+    writeFileSync(join(directory, "revoked.txt"), `${"a".repeat(32)}\r\n`);
+    for (const name of readdirSync(directory))
+      writeFileSync(join(directory, name), `\uFEFF${readFileSync(join(directory, name), "utf8")}`);
+    const { port } = await startProvider({ tls: { credentials: tlsDirectory(directory) } });
+    const call = () => connectKv(port, { tls: createClientTlsOptions(directory) }).stub.Get({});
+    await call();
+    writeFileSync(join(directory, "revoked.txt"), `\uFEFF${id}\r\n`);
+    await expect(call()).rejects.toThrow(`certificate ${id} is revoked`);
   });
 
   test("a key without its certificate is an error that names both files", async () => {
