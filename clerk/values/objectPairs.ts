@@ -29,10 +29,15 @@ interface Pairing {
   readonly unpaired: Pair<unknown>[];
 }
 
-export function pairObjects(input: unknown, output: unknown, probe: Probe): Pairing {
-  const moved: Set<unknown> = findReordered(input, output, probe);
-  const pairing = pairByPlace(input, output, moved);
-  // If the output lacks an object on which it depends, the schema has renamed that field or that key of a record.
+/** @param reordered the result of `findReordered`, if the caller has it. */
+export function pairObjects(
+  input: unknown,
+  output: unknown,
+  probe: Probe,
+  reordered = findReordered(input, output, probe),
+): Pairing {
+  const pairing = pairByPlace(input, output, reordered);
+  // If the output lacks an object on which it depends, the schema may have renamed that field or that key of a record.
   const missing = pairing.paired.flatMap((pair) =>
     listStripped(pair).flatMap(([name, value]) => (isObject(value) ? [[...pair.path, name]] : [])),
   );
@@ -42,8 +47,8 @@ export function pairObjects(input: unknown, output: unknown, probe: Probe): Pair
   const without = copyJson(input);
   for (const path of suspects) deleteAt(without, path);
   if (isDeepStrictEqual(probe(without).value, output)) return pairing;
-  for (const path of suspects) moved.add(getAt(output, path.slice(0, -1)));
-  return pairByPlace(input, output, moved);
+  const holders = suspects.map((path) => getAt(output, path.slice(0, -1)));
+  return pairByPlace(input, output, new Set([...reordered, ...holders]));
 }
 
 export function listStripped({ input, output }: Pair): Field[] {
@@ -51,7 +56,7 @@ export function listStripped({ input, output }: Pair): Field[] {
 }
 
 /** @param moved the arrays and objects of `output` whose contents can't be paired. */
-function pairByPlace(input: unknown, output: unknown, moved: ReadonlySet<unknown>): Pairing {
+export function pairByPlace(input: unknown, output: unknown, moved: ReadonlySet<unknown>): Pairing {
   const pairing: Pairing = { paired: [], unpaired: [] };
   const visit = (from: unknown, to: unknown, path: Path): void => {
     if (!isObject(from)) return;
@@ -69,7 +74,7 @@ function pairByPlace(input: unknown, output: unknown, moved: ReadonlySet<unknown
 }
 
 /** Returns the arrays of `output` that the schema may have sorted or renumbered, and not only changed item by item. */
-function findReordered(input: unknown, output: unknown, probe: Probe): Set<unknown[]> {
+export function findReordered(input: unknown, output: unknown, probe: Probe): Set<unknown[]> {
   const changed = findChangedArrays(input, output);
   if (changed.size === 0) return changed;
   const findUnstable = (candidate: unknown): Set<unknown[]> => {

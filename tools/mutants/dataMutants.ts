@@ -237,4 +237,20 @@ export const dataMutants: readonly Mutant[] = [
     from: "return length - otherLength;",
     to: "return 0;",
   },
+  {
+    name: "an update drops an object that the schema reads",
+    breaks: "updating one field erases the list from which another is derived",
+    layer: "clerk",
+    file: "clerk/values/unknownFields.ts",
+    from: "carried.set(pair.output, onlyRead);",
+    to: "",
+  },
+  {
+    name: "an update takes one unchanged copy for all",
+    breaks: "an object loses its unknown field because an equal object keeps it",
+    layer: "clerk",
+    file: "clerk/values/intactObjects.ts",
+    from: "group.surplus += step;",
+    to: "group.surplus = step > 0 ? 1 : group.surplus - 1;",
+  },
 ];
