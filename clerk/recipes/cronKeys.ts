@@ -27,7 +27,7 @@ export type Span = readonly [afterMs: number, throughMs: number];
 export interface CronRecord {
   readonly expression: string;
   readonly timeZone: string;
-  /** When the expression was declared. Ticks before this time don't count as missed, and are never run. */
+  /** When the process that stored the expression first declared it. Ticks before this time don't count as missed, and are never run. */
   readonly sinceMs: number;
   /**
    * The claimed ticks, in order. If only the latest were stored, a process whose clock is far ahead would claim a

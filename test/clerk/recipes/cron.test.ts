@@ -1,5 +1,5 @@
 import { once } from "node:events";
-import { expect, onTestFinished, test, vi } from "vitest";
+import { describe, expect, onTestFinished, test, vi } from "vitest";
 import {
   cron,
   listSchedules,
@@ -18,10 +18,15 @@ async function setUp(expression: string, options: CronOptions = {}) {
   const runs: string[] = [];
   const record = ({ scheduledAt }: CronTick): void =>
     void runs.push(scheduledAt.toISOString().slice(8, 16));
-  const add = async (time: string, job: (tick: CronTick) => unknown = record) => {
+  const add = async (
+    time: string,
+    job: (tick: CronTick) => unknown = record,
+    own: CronOptions & { expression?: string } = {},
+  ) => {
     const clock = new ManualClock(time);
     const clerk = cluster.clerk({ clock });
-    const task = cron(clerk, "job", expression, job, options);
+    const { expression: ownExpression = expression, ...ownOptions } = own;
+    const task = cron(clerk, "job", ownExpression, job, { ...options, ...ownOptions });
     const advance = async (ms: number): Promise<void> => {
       clock.advance(ms);
       await eventually("the wait for the next tick", async () => clock.timers.size > 0);
@@ -104,18 +109,107 @@ test("a job that throws is reported and recorded, and runs again at the next tic
 test.each([
   ["a skipped time runs at the change", "30 2 * * *", "2027-03-27", ["28T01:00"]],
   ["a repeated time runs once", "30 2 * * *", "2027-10-30", ["31T00:30"]],
-  [
-    "several times a day follow the wall clock",
-    "30 2,14 * * *",
-    "2027-10-30",
-    ["31T00:30", "31T01:30"],
-  ],
+  ["a skipped time in a list runs at the change", "30 2,14 * * *", "2027-03-27", ["28T01:00"]],
+  ["a repeated time in a list runs once", "30 2,14 * * *", "2027-10-30", ["31T00:30"]],
+  ["a range of hours repeats none", "0 0-23 * * *", "2027-10-30", ["31T00:00", "31T02:00"]],
+  ["a step repeats its hour", "0 */2 * * *", "2027-10-30", ["31T00:00", "31T01:00"]],
   ["an hourly job keeps its rate", "0 * * * *", "2027-10-30", ["31T00:00", "31T01:00", "31T02:00"]],
 ])("daylight saving time: %s", async (_, expression, day, expected) => {
   const { runs, add } = await setUp(expression, { timeZone: "Europe/Berlin" });
   const instance = await add(`${day}T23:50Z`);
   for (let count = 0; count < 6; count++) await instance.advance(30 * minute);
   expect(runs).toEqual(expected);
+});
+
+describe("while two versions differ in their schedule", () => {
+  const [hourly, yearly] = ["0 * * * *", "0 0 1 1 *"];
+
+  /** Starts an hourly instance, and then one with another schedule. */
+  async function deploy(schedule: CronOptions & { expression?: string }) {
+    const { errors, onError } = collectErrors();
+    const context = await setUp(hourly, { onError });
+    const older = await context.add("2030-01-01T00:30Z");
+    const newer = await context.add("2030-01-01T00:30Z", context.record, schedule);
+    const records = context.cluster.clerk().reserved("cron/");
+    const getSchedule = async () => (await listSchedules(context.cluster.clerk()))[0];
+    return { ...context, errors, older, newer, records, getSchedule };
+  }
+
+  test.each([{ expression: yearly }, { timeZone: "Asia/Kolkata" }])(
+    "a run replaces the withdrawn %j",
+    async (schedule) => {
+      const { older, newer, getSchedule } = await deploy(schedule);
+      await newer.task.stop();
+      expect(await getSchedule()).toMatchObject(schedule);
+      await older.advance(30 * minute);
+      expect(await getSchedule()).toMatchObject({
+        expression: hourly,
+        timeZone: "UTC",
+        lastRun: { status: "succeeded" },
+      });
+    },
+  );
+
+  test("the one that remains is listed within a minute, long before its first tick", async () => {
+    const { older, newer, records, getSchedule } = await deploy({ expression: yearly });
+    await newer.advance(30 * minute);
+    await older.advance(30 * minute);
+    await older.task.stop();
+    expect(await getSchedule()).toMatchObject({ expression: hourly });
+    await newer.advance(minute);
+    expect(await getSchedule()).toMatchObject({
+      expression: yearly,
+      lastRun: { status: "succeeded" },
+    });
+    // The admin UI shows the stored time.
+    expect(JSON.parse((await records.get("job"))!).nextMs).toBe(Date.parse("2031-01-01T00:00Z"));
+  });
+
+  test("each tick of either runs once, and the writes end with the deployment", async () => {
+    const { older, newer, records, runs, errors } = await deploy({ expression: "0,20 * * * *" });
+    for (let count = 0; count < 10; count++)
+      await Promise.all([older.advance(10 * minute), newer.advance(10 * minute)]);
+    expect(runs).toEqual(["01T01:00", "01T01:20", "01T02:00"]);
+    await older.task.stop();
+    await newer.advance(minute);
+    const settled = await records.getEntry("job");
+    for (let count = 0; count < 3; count++) await newer.advance(minute);
+    expect(await records.getEntry("job")).toEqual(settled);
+    expect(errors).toEqual([]);
+  });
+
+  test("a restart after the schedule was stored again repeats no tick, and misses none", async () => {
+    const { older, newer, add, runs } = await deploy({ expression: yearly });
+    await older.advance(30 * minute);
+    await newer.advance(31 * minute);
+    await older.advance(minute);
+    await Promise.all([older.task.stop(), newer.task.stop()]);
+    await add("2030-01-01T01:30Z");
+    expect(runs).toEqual(["01T01:00"]);
+    await add("2030-01-01T02:30Z");
+    expect(runs).toEqual(["01T01:00", "01T02:00"]);
+  });
+
+  test("a deleted record is not restored without its claims", async () => {
+    const { older, add, records, runs } = await deploy({ expression: yearly });
+    await older.advance(30 * minute);
+    await records.delete("job");
+    await older.advance(minute);
+    await add("2030-01-01T01:30Z");
+    expect(runs).toEqual(["01T01:00"]);
+  });
+
+  test("a check of the record in an outage holds up neither a stop nor the next tick", async () => {
+    const { cluster, older, newer, runs, errors } = await deploy({ expression: yearly });
+    await cluster.stop(0);
+    for (const { clock } of [older, newer]) clock.advance(minute);
+    await new Promise(setImmediate);
+    await newer.task.stop();
+    older.clock.advance(hour);
+    await cluster.start(0);
+    await eventually("the run", async () => runs.length > 0);
+    expect([runs, errors]).toEqual([["01T01:00"], []]);
+  });
 });
 
 test("a job resumes after a clock that was ahead has been corrected", async () => {
