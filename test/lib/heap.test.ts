@@ -1,6 +1,6 @@
 import * as fc from "fast-check";
 import { expect, test } from "vitest";
-import { Heap } from "./heap.js";
+import { Heap } from "../../lib/heap.js";
 
 test("a heap returns the smallest item first", () => {
   const step = fc.oneof(fc.nat(20), fc.constant(null));
