@@ -32,7 +32,7 @@ export interface WatchOptions {
   readonly allowsFragments: boolean;
   /** Send a reply without events every few seconds. */
   readonly reportsProgress: boolean;
-  /** Also send one when the watch has caught up with the history, unless its last event has the same revision. */
+  /** Also send one after heavy writes, and when the watch has caught up with the history, unless its last event has the same revision. */
   readonly reportsCatchUp: boolean;
   /** Fail with UNAVAILABLE if the node has no leader for a few seconds. */
   readonly requiresLeader: boolean;
