@@ -48,6 +48,9 @@ test.each(["owner", "attached", "client"])(
       await soon(() => task.stop());
     }
     await clerk.lease();
+    for (const key of "abcd") await clerk.put(\`page/\${key}\`, "x".repeat(400_000));
+    globalThis.unfinished = clerk.list({ prefix: "page/" });
+    await unfinished.next();
     node.on("leader", () => {})`,
     );
     expect(await script.result()).toMatchObject({ code: 0, out: `${role}\n`, err: "" });

@@ -5,6 +5,7 @@ import { Outcome, type KvEntry, type WatchReply, type WatchRequest } from "../..
 import { RpcError, RpcStatus } from "../../rpc/status.js";
 import { isInRange, drainCursor } from "./modelStore.js";
 import type { StoreModel } from "./storeModel.js";
+import { settled } from "./virtualClock.js";
 
 /** A watch stream on a `StoreModel`. Each reply carries all new events. */
 export class WatchModel implements WatchStream {
@@ -19,6 +20,7 @@ export class WatchModel implements WatchStream {
   #from: number;
   /** The first reply is sent immediately. */
   #hasStarted = false;
+  #isReplyDue = false;
   #failure: RpcError | null = null;
   #wake: () => void = () => {};
 
@@ -49,13 +51,25 @@ export class WatchModel implements WatchStream {
     this.#wake();
   }
 
+  get isOpen(): boolean {
+    return this.#failure === null;
+  }
+
+  /** Sends a reply even if there are no new events, and lets the client take it. */
+  async reportProgress(): Promise<void> {
+    this.#isReplyDue = true;
+    this.changed();
+    await settled();
+  }
+
   /** Called when the store may have changed. */
   changed(): void {
     this.deliver(() => this.#wake());
   }
 
   #reply(): WatchReply | null {
-    const { revision, floor } = this.#store;
+    const { revision, pinnedFloor } = this.#store;
+    const floor = this.#hasStarted ? Math.min(pinnedFloor, this.#store.floor) : this.#store.floor;
     const history = this.#history;
     const wanted = this.request.history;
     if (this.#from <= floor || (wanted.length > 0 && !equalBytes(wanted, history)))
@@ -66,7 +80,8 @@ export class WatchModel implements WatchStream {
       entry: toKvEntry(now),
       previous: before !== null && this.request.previous ? toKvEntry(before) : null,
     })).filter(({ entry }) => this.request.ranges.some((range) => isInRange(entry.key, range)));
-    if (events.length === 0 && this.#hasStarted) return null;
+    if (events.length === 0 && this.#hasStarted && !this.#isReplyDue) return null;
+    this.#isReplyDue = false;
     this.#hasStarted = true;
     this.#from = revision + 1;
     const { read } = this.request;

@@ -81,8 +81,16 @@ export const batchMutants: readonly Mutant[] = [
     breaks: "a read does not wait for the Clerk's earlier write of its key",
     layer,
     file: "clerk/calls/pendingKeys.ts",
-    from: "if (names.length === 0) return undefined;",
-    to: "return undefined;",
+    from: "if (this.#index.isEmpty || ranges.length === 0) return undefined;",
+    to: "if (ranges.length >= 0) return undefined;",
+  },
+  {
+    name: "read overtakes its own range delete",
+    breaks: "a get finds a key that the Clerk has deleted with its range",
+    layer,
+    file: "clerk/calls/pendingKeys.ts",
+    from: "keys.spans.length > 0 || this.#rangeWriteCount > 0",
+    to: "keys.spans.length > 0",
   },
   {
     name: "new writes join a rejected batch",

@@ -174,6 +174,7 @@ const suites: Readonly<Record<Layer, Readonly<Record<SuiteName, readonly string[
     scenarios: ["test/clerk/calls/overload.slow.test.ts", "test/clerk/rejections.slow.test.ts"],
     rules: [
       "test/clerk/calls/batches.test.ts",
+      "test/clerk/calls/ownWrites.test.ts",
       "test/clerk/calls/session.test.ts",
       "test/kvserver/state/sessions.test.ts",
     ],

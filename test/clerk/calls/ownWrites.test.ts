@@ -9,7 +9,7 @@ import { getFailure, openedHarness } from "../harness.js";
 type Calls = Record<string, (clerk: Clerk) => unknown>;
 
 const put = (clerk: Clerk) => clerk.put("k", "1");
-const get = (clerk: Clerk) => clerk.get("k");
+const get = (clerk: Clerk, options = {}) => clerk.get("k", options);
 
 async function start() {
   const { clerk, nodes, clock } = await openedHarness(1, { silenceMs: Infinity });
@@ -37,6 +37,10 @@ describe("a read", () => {
       getEntry: (clerk) => clerk.namespace(Buffer.from("k")).getEntry(""),
       getMany: (clerk) => clerk.getMany([...Array<string>(2_000).fill("other"), "k", "k"]),
       transaction: (clerk) => clerk.transaction().read("k").commit(),
+      count: (clerk) => clerk.count({ prefix: "k" }),
+      list: (clerk) => clerk.list({ from: "a", to: "l" }).next(),
+      "the second part of a list": (clerk) => clerk.list().next(),
+      "a transaction's range": (clerk) => clerk.transaction().readRange({ from: "k" }).commit(),
       nearest: (clerk) => clerk.get("k", { consistency: "nearest" }),
     } satisfies Calls),
   )("waits for a put of its key: %s", async (_, read) => {
@@ -46,6 +50,7 @@ describe("a read", () => {
   it.each(
     Object.entries({
       delete: (clerk) => clerk.delete("k"),
+      deleteRange: (clerk) => clerk.deleteRange({ from: "a" }),
       add: (clerk) => clerk.add("k", 1),
       touch: (clerk) => clerk.touch("k", 1),
       otherwise: (clerk) =>
@@ -67,7 +72,8 @@ describe("a read", () => {
   it.each(
     Object.entries({
       "another key": (clerk) => clerk.get("other"),
-      "a range": (clerk) => clerk.count({ prefix: "k" }),
+      "a range before it": (clerk) => clerk.count({ from: "a", to: "k" }),
+      "a range after it": (clerk) => clerk.count({ prefix: "k\0" }),
       "local data": (clerk) => clerk.get("k", { consistency: "local" }),
       "stale data": (clerk) => clerk.get("k", { consistency: { maxAgeMs: 1 } }),
       "a past revision": (clerk) => clerk.get("k", { revision: 1 }),
@@ -76,19 +82,37 @@ describe("a read", () => {
     expect(await waits(put, read)).toBe(false);
   });
 
-  it("waits for all earlier writes, within its own deadline, and for no later one", async () => {
-    const { clerk, clock, node, hasRead } = await start();
-    void put(clerk);
-    const canceled = getFailure(clerk.put("k", "2", { timeoutMs: 10 }));
-    const hasty = getFailure(clerk.get("k", { timeoutMs: 20 }));
-    void get(clerk);
-    void put(clerk);
-    await clock.advance(20);
-    for (const call of [canceled, hasty]) expect(await call).toMatchObject({ code: "TIMEOUT" });
-    expect(await hasRead()).toBe(false);
-    node.only.reply("OK");
-    expect(await hasRead()).toBe(true);
+  it.each([
+    [{ from: "a", to: "c" }, false],
+    [{ from: "a", to: "d" }, true],
+    [{ prefix: "d" }, true],
+    [{ from: "e" }, false],
+  ])("of %j waits for a range delete only if they overlap", async (range, isOverlapping) => {
+    const clear = (clerk: Clerk) => clerk.deleteRange({ from: "c", to: "e" });
+    expect(await waits(clear, (clerk) => clerk.count(range))).toBe(isOverlapping);
   });
+
+  it.each(
+    Object.entries({
+      get,
+      count: (clerk: Clerk, options = {}) => clerk.count({ prefix: "k" }, options),
+    }),
+  )(
+    "waits for all earlier writes, within its own deadline, and for no later one: %s",
+    async (_, read) => {
+      const { clerk, clock, node, hasRead } = await start();
+      void put(clerk);
+      const canceled = getFailure(clerk.put("k", "2", { timeoutMs: 10 }));
+      const hasty = getFailure(read(clerk, { timeoutMs: 20 }));
+      void read(clerk);
+      void put(clerk);
+      await clock.advance(20);
+      for (const call of [canceled, hasty]) expect(await call).toMatchObject({ code: "TIMEOUT" });
+      expect(await hasRead()).toBe(false);
+      node.only.reply("OK");
+      expect(await hasRead()).toBe(true);
+    },
+  );
 });
 
 describe("close", () => {
