@@ -1,8 +1,8 @@
 /** The processes that the command of `kv lock`, `elect` or `lease` has started. */
 
-import { existsSync, readFileSync } from "node:fs";
+import { existsSync, readFileSync, writeFileSync } from "node:fs";
 import path from "node:path";
-import { afterAll, beforeAll, describe, expect, it, onTestFinished } from "vitest";
+import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from "vitest";
 import type { Clerk } from "../../clerk/index.js";
 import { kvCommand } from "../../cli/kv.js";
 import { eventually } from "../support/eventually.js";
@@ -93,6 +93,15 @@ describe.runIf(process.platform === "linux")("a descendant of the command", () =
     expect(isRunning(worker)).toBe(false);
   });
 
+  it("gets SIGTERM after a lost lock in time for the trap of the script that waits for it", async () => {
+    const file = path.join(tempDir(), "traps");
+    const script = `trap 'printf x >>"${file}"' TERM; "$NODE" --eval "$PROGRAM"; sleep 0.2`;
+    const { running } = await startScript("lock n --ttl 20000", script);
+    await clerk.deleteRange({ prefix: ".mprpc/locks/n/" });
+    expect(await running.exitCode).toBe(75);
+    expect(readFileSync(file, "utf8")).toBe("x");
+  });
+
   it("outlives a SIGHUP", async () => {
     const { running, worker } = await startScript("lock f", "work; wait");
     running.child.kill("SIGHUP");
@@ -167,6 +176,20 @@ describe.runIf(process.platform === "linux")("an orphan of the command", () => {
     expect(readFileSync(file, "utf8")).toBe("x");
   });
 
+  it("gets SIGTERM before SIGKILL if only the command and its parent were signaled", async () => {
+    const file = path.join(tempDir(), "cleaned");
+    const onSigterm = `fs.writeFileSync(${JSON.stringify(file)}, ""); process.exit()`;
+    const { running } = await startScript("lock o --ttl 20000", "work; wait", onSigterm);
+    const pid = running.child.pid!;
+    const command = parseInt(readFileSync(`/proc/${pid}/task/${pid}/children`, "utf8"));
+    running.child.kill("SIGSTOP");
+    for (const each of [pid, command]) process.kill(each, "SIGTERM");
+    await eventually("the exit", async () => !isRunning(command));
+    running.child.kill("SIGCONT");
+    expect(await running.exitCode).toBe(143);
+    expect(existsSync(file)).toBe(true);
+  });
+
   it("of an inner lock has ended when the outer lock is released", async () => {
     const inner = `${process.execPath} ${mprpcScript} kv lock k --ttl 3600000`;
     const line = `lock j --ttl 3600000 -- ${inner}`;
@@ -191,5 +214,53 @@ describe.runIf(process.platform === "linux")("an orphan of the command", () => {
     await first.terminate();
     expect([isRunning(first.orphan), isRunning(second.orphan)]).toEqual([false, true]);
     await second.terminate();
+  });
+});
+
+/**
+ * Holds a lock in this process, for a script whose worker shows none of the lock's variables, like one that has set its
+ * title. Returns once the periodic check has seen the worker. The script exits normally when `exitFile` exists.
+ * @param start the program that runs the worker.
+ */
+async function startHiddenWorker(start: string) {
+  const dir = tempDir();
+  const [workerFile = "", scriptFile = "", exitFile = ""] = ["worker", "script", "exit"].map(
+    (name) => path.join(dir, name),
+  );
+  const script = `exec >/dev/null 2>&1; ${start} env -i sh -c "$2" "$1" &
+    echo $$ >"$0.new"; mv "$0.new" "$0"; until [ -e "$3" ]; do sleep 0.05; done`;
+  const command = ["sh", "-c", script, scriptFile, workerFile, reportAndSleep, exitFile];
+  vi.useFakeTimers({ toFake: ["setInterval", "clearInterval"] });
+  onTestFinished(() => void vi.useRealTimers());
+  const result = runInTerminal(kvCommand({}), [
+    "lock",
+    "p",
+    "-f",
+    cluster.nodesFile,
+    "--",
+    ...command,
+  ]);
+  const [worker, pid] = [await waitForPid(workerFile), await waitForPid(scriptFile)];
+  vi.advanceTimersByTime(1_000);
+  return { worker, pid, exitFile, result };
+}
+
+describe.runIf(process.platform === "linux")("a worker whose environment is unreadable", () => {
+  it.each([
+    ["ends with its terminated script", "", false],
+    ["is spared in a session of its own", "setsid", true],
+    ["is spared after setsid -f", "setsid -f", true],
+  ])("%s", async (_, start, survives) => {
+    const { worker, pid, result } = await startHiddenWorker(start);
+    process.kill(pid, "SIGTERM");
+    expect(await result).toMatchObject({ code: 143 });
+    expect(isRunning(worker)).toBe(survives);
+  });
+
+  it("outlives a normal exit of its script", async () => {
+    const { worker, exitFile, result } = await startHiddenWorker("");
+    writeFileSync(exitFile, "");
+    expect(await result).toMatchObject({ code: 0 });
+    expect(isRunning(worker)).toBe(true);
   });
 });

@@ -32,8 +32,8 @@ export const commandLineMutants: readonly Mutant[] = [
     breaks: "a script's child works under the next holder",
     layer,
     file: "cli/kv/runCommand.ts",
-    from: "descendants.update(child.pid);",
-    to: "",
+    from: "descendants.update(child.pid);\n    hasSignaledCommand",
+    to: "hasSignaledCommand",
   },
   {
     name: "SIGHUP ends the descendants of a lock's command",

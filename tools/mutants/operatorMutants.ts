@@ -13,7 +13,15 @@ export const operatorMutants: readonly Mutant[] = [
     breaks: "after a signal to the process group, a script's child works under the next holder",
     layer: "commandLine",
     file: "cli/kv/runCommand.ts",
-    from: "descendants.includeOrphans(variables);",
+    from: "if (isEnding || wasTerminatedByOthers) descendants.includeOrphans();",
+    to: "",
+  },
+  {
+    name: "descendants of a lock's command not noted",
+    breaks: "an orphan that has set its title works under the next holder",
+    layer: "commandLine",
+    file: "cli/kv/runCommand.ts",
+    from: "descendants.note(child.pid!);",
     to: ";",
   },
   {
@@ -21,8 +29,8 @@ export const operatorMutants: readonly Mutant[] = [
     breaks: "a process that has left the session is ended with the command",
     layer: "commandLine",
     file: "cli/kv/descendants.ts",
-    from: "session === ownSession && this.#isMarked(pid)",
-    to: "this.#isMarked(pid)",
+    from: "session !== ownSession || this.#dropped.has(pid)",
+    to: "this.#dropped.has(pid)",
   },
   {
     name: "member removed without a majority",
