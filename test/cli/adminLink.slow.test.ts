@@ -167,6 +167,24 @@ test.each(["127.0.0.1", "0.0.0.0"])(
   },
 );
 
+test("the scrape configuration has one job, in which a loopback target keeps HTTP", async () => {
+  const secret = randomBytes(32).toString("hex");
+  const cluster = await startNodes(2, { adminPort: -1 }, { secret });
+  const { maintenance } = cluster.node(1).server;
+  const load = maintenance.load();
+  maintenance.load = () => ({ ...load, adminUrl: "http://192.0.2.2:30016" });
+  const env = { KV_SECRET: secret, KV_NODES: cluster.nodesFile };
+  const out = await outputOf(runInTerminal(admin, ["prometheus"], { env }));
+  expect(out.slice(0, out.indexOf("    authorization:"))).toBe(`scrape_configs:
+  - job_name: mprpc-raft
+    scheme: https
+    static_configs:
+      - targets: ["192.0.2.2:30016"]
+      - targets: ["127.0.0.1:${cluster.node(0).adminPort}"]
+        labels: { __scheme__: http }
+`);
+});
+
 test("no scrape configuration is printed for a closed admin port", async () => {
   const secret = randomBytes(32).toString("hex");
   const cluster = await startNodes(1, { adminPort: 0 }, { secret });
