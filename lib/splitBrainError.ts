@@ -1,5 +1,8 @@
 import { matchAcrossCopies } from "./errors.js";
 
+const defaultAdvice =
+  "Histories can't be merged: keep the data directories of one, and move the others away";
+
 /**
  * The node has found a split brain: two versions of the cluster's data that can change independently. The evidence is a
  * running copy of its data directory, another cluster at the addresses of its peers, or a leader that contradicts a
@@ -12,10 +15,8 @@ export class SplitBrainError extends Error {
   readonly code = "SPLIT_BRAIN";
 
   /** @internal */
-  constructor(evidence: string) {
-    super(
-      `${evidence}. Histories can't be merged: keep the data directories of one, and move the others away (see "npx mprpc-raft docs cluster split-brain")`,
-    );
+  constructor(evidence: string, advice = defaultAdvice) {
+    super(`${evidence}. ${advice} (see "npx mprpc-raft docs cluster split-brain")`);
   }
 
   static {

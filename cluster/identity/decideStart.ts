@@ -3,7 +3,7 @@ import { ConfigError } from "../../lib/configError.js";
 import { SplitBrainError } from "../../lib/splitBrainError.js";
 import { findMember, type Member, type Members } from "../../raft/core/index.js";
 import type { Sighting } from "./probes.js";
-import { findConflict } from "./splitBrain.js";
+import { findConflict, type Conflict } from "./splitBrain.js";
 
 /** What a starting node knows from its configuration, its directory and its peers. */
 export interface StartSituation {
@@ -32,7 +32,7 @@ export type StartDecision =
   | { readonly action: "restart"; readonly id: number; readonly splitBrain: string | undefined }
   | { readonly action: "bootstrap" | "replace"; readonly id: number }
   | { readonly action: "join" | "wait"; readonly id?: undefined }
-  | { readonly action: "reject"; readonly error: Error };
+  | { readonly action: "reject"; readonly error: Error; readonly conflict?: Conflict };
 
 /** Decides how a node starts, whether it is a server, embedded or simulated. */
 export function decideStart(situation: StartSituation): StartDecision {
@@ -86,7 +86,7 @@ function decideRestart(
   }
   const conflict = findConflict({ id, publicKey, clusterId }, list, found);
   return conflict?.preventsStart === true
-    ? { action: "reject", error: new SplitBrainError(conflict.evidence) }
+    ? { action: "reject", error: new SplitBrainError(conflict.evidence), conflict }
     : { action: "restart", id, splitBrain: conflict?.evidence };
 }
 

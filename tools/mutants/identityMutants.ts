@@ -26,6 +26,20 @@ export const identityMutants: readonly Mutant[] = (
       "entries",
     ],
     [
+      "identity: a starting founder's log not checked",
+      "a node with data is told to delete its directory",
+      "cluster/node/findIdentity.ts",
+      "found.start?.entries.length === 0",
+      "true",
+    ],
+    [
+      "identity: a running founder's log not checked",
+      "a node with data is told to delete its directory when it stops",
+      "cluster/identity/splitBrainMonitor.ts",
+      " && raft.status().lastLogIndex === 0",
+      "",
+    ],
+    [
       "identity: member key not proved",
       "anyone who has seen a member's public key can act as that member",
       hello,
