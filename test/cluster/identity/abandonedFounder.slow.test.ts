@@ -15,6 +15,7 @@ import { readSettings } from "../../../kvserver/settings.js";
 import { nodeFs } from "../../../lib/files/nodeFs.js";
 import { silentLogger } from "../../../lib/logger.js";
 import type { Members } from "../../../raft/core/index.js";
+import { WalPersister } from "../../../raft/persister/index.js";
 import { eventually } from "../../support/eventually.js";
 import { closeAfterTest } from "../../support/fixtures.js";
 import { freePorts } from "../../support/freePorts.js";
@@ -112,4 +113,15 @@ it("does not give it to a founder whose log has entries", async () => {
   const others = await cluster.startAndWrite(1, 2);
   await expect(cluster.start(0)).rejects.toThrow(adviceToChoose);
   expect((await failWhileRunning(cluster, others)).message).toMatch(adviceToChoose);
+});
+
+it("does not give it to a running founder with an uncommitted entry", async () => {
+  const cluster = await abandonFounder();
+  const persister = await WalPersister.open(cluster.directory, { nodeId: 0 });
+  const entries = [{ index: 1, term: 1, command: new Uint8Array() }];
+  await new Promise<void>((resolve) =>
+    persister.save({ hardState: { term: 1, votedFor: 0 }, entries }, resolve),
+  );
+  await persister.close();
+  expect((await failWhileRunning(cluster, cluster.others)).message).toMatch(adviceToChoose);
 });
