@@ -168,9 +168,9 @@ export const clerkMutants: readonly Mutant[] = [
     name: "list with a revision outlasts the history",
     breaks: "a list of a past revision returns current values",
     layer,
-    file: "clerk/namespace.ts",
-    from: "pages.outlastsHistory = revision === 0;",
-    to: "pages.outlastsHistory = true;",
+    file: "clerk/listing.ts",
+    from: "this.#mayResume = revision === 0;",
+    to: "this.#mayResume = true;",
   },
   {
     name: "lock acquired out of order",

@@ -105,7 +105,7 @@ export const dataMutants: readonly Mutant[] = [
     breaks: "an export of a past revision makes an expiring key permanent",
     layer,
     file: "kvserver/state/results.ts",
-    from: "return { ...entry, formerExpiry };",
+    from: "return { ...entry, formerExpiry: getFormerExpiry(found) };",
     to: "return entry;",
   },
   {

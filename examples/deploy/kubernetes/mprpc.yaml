@@ -58,7 +58,7 @@ spec:
               app: mprpc
       containers:
         - name: node
-          image: mprpc-raft:0.4.0
+          image: mprpc-raft:0.5.0
           command:
             - sh
             - -euc

@@ -29,7 +29,7 @@ spec:
   terminationGracePeriodSeconds: 1
   containers:
     - name: restore
-      image: mprpc-raft:0.4.0
+      image: mprpc-raft:0.5.0
       command: [sleep, infinity]
       resources:
         requests: { cpu: "1", memory: 2Gi }

@@ -5,7 +5,7 @@ import { root } from "../../../support/processCluster.js";
 import { execute } from "../../../support/subprocess.js";
 import type { ContainerHost } from "./host.js";
 
-export const serverImage = "mprpc-raft:0.4.0";
+export const serverImage = "mprpc-raft:0.5.0";
 export const appImage = "app:1.0.0";
 
 const baseArchive = path.join(root, "node_modules/.cache/bookworm-node24.tar");
