@@ -5,7 +5,7 @@ import type { Calls } from "./calls/calls.js";
 import { ClerkError, isUnknownRevision } from "./clerkError.js";
 import type { ItemSource } from "./itemStream.js";
 import { Pages, toHistoryPosition, type RangeToRead, type ReadSource } from "./list.js";
-import { Originals } from "./watch/originals.js";
+import { countSnapshots, Originals } from "./watch/originals.js";
 
 /** The number of loops for which a Clerk keeps a snapshot. It leaves most of a connection's streams to watches and locks. */
 const maxSnapshots = 64;
@@ -94,7 +94,7 @@ export class Listing implements ItemSource<KvEntry> {
     // A loop that is waiting requests the next range at once.
     const isLast =
       entries.length === unread[0]?.limit || (!more && (unread.length < 2 || this.#isWaiting));
-    if (isLast || this.#calls.snapshots.size >= maxSnapshots) return;
+    if (isLast || countSnapshots(this.#calls) >= maxSnapshots) return;
     const position = toHistoryPosition(reply);
     this.#originals = new Originals(this.#calls, unread, position, this.#options.signal);
     abandoned.register(this, this.#originals);

@@ -10,6 +10,8 @@ type Calls = Record<string, (clerk: Clerk) => unknown>;
 
 const put = (clerk: Clerk) => clerk.put("k", "1");
 const get = (clerk: Clerk, options = {}) => clerk.get("k", options);
+const count = (clerk: Clerk, options = {}) => clerk.count({ prefix: "k" }, options);
+const clear = (clerk: Clerk) => clerk.deleteRange({ from: "c", to: "e" });
 
 async function start() {
   const { clerk, nodes, clock } = await openedHarness(1, { silenceMs: Infinity });
@@ -37,7 +39,7 @@ describe("a read", () => {
       getEntry: (clerk) => clerk.namespace(Buffer.from("k")).getEntry(""),
       getMany: (clerk) => clerk.getMany([...Array<string>(2_000).fill("other"), "k", "k"]),
       transaction: (clerk) => clerk.transaction().read("k").commit(),
-      count: (clerk) => clerk.count({ prefix: "k" }),
+      count,
       list: (clerk) => clerk.list({ from: "a", to: "l" }).next(),
       "the second part of a list": (clerk) => clerk.list().next(),
       "a transaction's range": (clerk) => clerk.transaction().readRange({ from: "k" }).commit(),
@@ -88,14 +90,13 @@ describe("a read", () => {
     [{ prefix: "d" }, true],
     [{ from: "e" }, false],
   ])("of %j waits for a range delete only if they overlap", async (range, isOverlapping) => {
-    const clear = (clerk: Clerk) => clerk.deleteRange({ from: "c", to: "e" });
     expect(await waits(clear, (clerk) => clerk.count(range))).toBe(isOverlapping);
   });
 
   it.each(
     Object.entries({
       get,
-      count: (clerk: Clerk, options = {}) => clerk.count({ prefix: "k" }, options),
+      count,
     }),
   )(
     "waits for all earlier writes, within its own deadline, and for no later one: %s",

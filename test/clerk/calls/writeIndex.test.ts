@@ -27,38 +27,39 @@ test("the index finds the same write as a scan", () => {
         });
       else if (action === "settle")
         for (const { link } of pending.splice(pick % pending.length, 1)) index.remove(link);
-      else {
-        const time = at + 0.5 - (pick % 10);
-        const last = pending.findLast(
-          (it) => it.link.item.time < time && it.keys.some((key) => keys.includes(key)),
-        );
-        expect(index.findLast(new KeySet(ranges.map(toRange)), time)).toBe(last?.link.item);
-      }
+      if (action !== "read") continue;
+      const time = at + 0.5 - (pick % 10);
+      const last = pending.findLast(
+        (it) => it.link.item.time < time && it.keys.some((key) => keys.includes(key)),
+      );
+      expect(index.findLast(new KeySet(ranges.map(toRange)), time)).toBe(last?.link.item);
     }
   });
   fc.assert(property);
 });
 
+/** Returns how often the index compares the range of a read. */
+function countComparisons(count: number): number {
+  const index = new WriteIndex();
+  let comparisons = 0;
+  for (let n = 1; n <= count; n++) {
+    const key = `${(n * 7_919) % count}`;
+    index.add(new PendingWrite([{ key: Buffer.from(`${key}/a`) }], n, false));
+    const [from, to] = [`${key}/b`, `${key}/c`];
+    const span = {
+      get from() {
+        comparisons++;
+        return from;
+      },
+      to,
+    };
+    expect(
+      index.findLast({ names: [], spans: [], toSpans: () => [span] }, n + 0.5),
+    ).toBeUndefined();
+  }
+  return comparisons;
+}
+
 test("ten times as many writes and unrelated reads take far less than a hundred times the work", () => {
-  const countLooks = (count: number): number => {
-    const index = new WriteIndex();
-    let looks = 0;
-    for (let n = 1; n <= count; n++) {
-      const key = `${(n * 7_919) % count}`;
-      index.add(new PendingWrite([{ key: Buffer.from(`${key}/a`) }], n, false));
-      const [from, to] = [`${key}/b`, `${key}/c`];
-      const span = {
-        get from() {
-          looks++;
-          return from;
-        },
-        to,
-      };
-      expect(
-        index.findLast({ names: [], spans: [], toSpans: () => [span] }, n + 0.5),
-      ).toBeUndefined();
-    }
-    return looks;
-  };
-  expect(countLooks(3_000) / countLooks(300)).toBeLessThan(20);
+  expect(countComparisons(3_000) / countComparisons(300)).toBeLessThan(20);
 });
