@@ -18,8 +18,8 @@ export interface RaftConfig {
    */
   readonly peerPolicy?: PeerPolicy | undefined;
   /**
-   * The highest cluster version that this binary supports; 1 by default. The leader upgrades the cluster once all
-   * members support a newer version. See `Raft.clusterVersion`.
+   * The highest cluster version that this binary supports; 1 by default. A new cluster starts at it. See
+   * `Raft.clusterVersion`.
    * @internal
    */
   readonly knownVersion?: number;

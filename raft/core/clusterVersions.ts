@@ -15,8 +15,13 @@ export const clusterIdBytes = 16;
 /** C++-compatible mode: the log holds only commands, and the cluster has no ID. */
 export const firstVersion: ClusterVersion = { version: 1, id: new Uint8Array(clusterIdBytes) };
 
-/** Native mode: the log may also contain typed entries. Higher versions are reserved for rolling upgrades. */
+/** Native mode: the log may also contain typed entries. A cluster reaches it by itself, and higher ones on demand. */
 export const nativeVersion = 2;
+
+/** The obstacle to a version that a member's binary does not support. */
+export function describeOldNode(id: number): string {
+  return `node ${id} runs an older release: upgrade it`;
+}
 
 /** Converts `Members.clusterId` to `ClusterVersion.id`, which is all zeros for a cluster without an ID. */
 export function decodeClusterId(hex = ""): Uint8Array {

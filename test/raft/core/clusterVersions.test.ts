@@ -100,7 +100,13 @@ test("the version is capped by the oldest binary, using each member's latest rep
   expect(getVersionEntries(node)).toEqual([]);
   node.core.setSupportedVersion(1, 4);
   node.elapse(heartbeatMs);
-  expect(getVersionEntries(node).map(parseClusterVersion)).toMatchObject([{ version: 3 }]);
+  expect(node.core.requireVersion(4)).toContain("runs an older release");
+  expect(node.core.requireVersion(3)).toBeNull();
+  node.elapse(heartbeatMs);
+  expect(getVersionEntries(node).map(parseClusterVersion)).toMatchObject([
+    { version: 2 },
+    { version: 3 },
+  ]);
 });
 
 test("a version takes effect only when its entry is committed", () => {
@@ -123,6 +129,7 @@ test("a single node raises the version immediately", () => {
 test("later upgrades preserve the cluster id", () => {
   const entries = [versionEntry(1, 1, second)];
   const node = new TestNode({ knownVersion: 3, clusterSize: 1, entries }).elect();
+  node.core.requireVersion(3);
   node.elapse(heartbeatMs);
   expect(getVersionEntries(node).map(parseClusterVersion)).toEqual([second, third]);
 });
