@@ -89,3 +89,14 @@ export class ItemStream<Item> implements AsyncIterableIterator<Item, undefined> 
     this.#source.end();
   }
 }
+
+export function mapItems<From, To>(
+  source: ItemSource<From>,
+  map: (item: From) => To,
+): ItemSource<To> {
+  return {
+    next: async () => (await source.next())?.map(map) ?? null,
+    end: () => source.end(),
+    beginCollecting: () => source.beginCollecting?.(),
+  };
+}

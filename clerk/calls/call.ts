@@ -33,6 +33,8 @@ export interface Request<Reply extends NodeReply = NodeReply> {
   readonly bytes: number;
   /** Whether the request changes something, and therefore waits for the nodes' disks. */
   readonly isWrite: boolean;
+  /** For error messages: the counters of the feeds that it appends to. */
+  readonly feeds?: readonly Uint8Array[];
   /** Whether it bypasses the queue, because a lease, a watch or other calls depend on it. */
   readonly isUrgent?: boolean;
   send(node: NodeCalls, timeoutMs: number, done: AttemptDone<Reply>): Attempt;
