@@ -54,6 +54,29 @@ test("the version is raised once the last member is upgraded, and survives resta
   await allHave(2);
 });
 
+test("an upgraded cluster can roll back until version 3 is required", async () => {
+  await startCluster(2, 2, 2);
+  for (const id of [0, 1, 2]) await restart(id, 3);
+  await cluster.commit("upgraded");
+  await restart(1, 2);
+  await cluster.commit("rolled back");
+  await eventually("node 1 to apply the entry", async () =>
+    cluster.running().every(({ applied }) => applied.length === 3),
+  );
+  await allHave(2);
+  const requireVersion = async () => (await cluster.leaderNode()).raft.requireVersion(3);
+  await eventually(
+    "the leader to name the old node",
+    async () => (await requireVersion()) === "node 1 runs an older release: upgrade it",
+  );
+  await restart(1, 3);
+  await eventually("version 3 on all nodes", async () => {
+    await requireVersion();
+    return cluster.running().every(({ raft }) => raft.clusterVersion === 3);
+  });
+  await expect(restart(1, 2)).rejects.toThrow("the cluster version is 3");
+});
+
 test("the version is preserved in local and installed snapshots", async () => {
   await startCluster(2, 2, 2);
   await allHave(2);

@@ -1,4 +1,4 @@
-import { expect, test } from "vitest";
+import { describe, expect, test } from "vitest";
 import {
   parseClusterVersion,
   firstVersion,
@@ -36,6 +36,8 @@ function getVersionEntries({ core: { log } }: TestNode): LogEntry[] {
   for (let index = log.firstIndex; index <= log.lastIndex; index++) entries.push(log.entry(index));
   return entries.filter((entry) => parseClusterVersion(entry) !== undefined);
 }
+
+const getNewest = ({ core }: TestNode): number => core.log.versions.newest.version;
 
 /** An AppendEntries from node 1 that carries `entry` as the first log entry. */
 function requestWith(entry: LogEntry, commit = 0): AppendEntries {
@@ -107,6 +109,81 @@ test("the version is capped by the oldest binary, using each member's latest rep
     { version: 2 },
     { version: 3 },
   ]);
+});
+
+/** Creates a node that supports version 3, in a cluster at version 2 whose other members have reported `versions`. */
+function upgradedNode(versions = [3, 3], knownVersion = 3): TestNode {
+  const node = newNode({ knownVersion, entries: [versionEntry(1, 1, second)] });
+  for (const [at, version] of versions.entries()) node.core.setSupportedVersion(at + 1, version);
+  return node;
+}
+
+describe("requireVersion", () => {
+  test("is the only way past version 2, and logs one entry however often it is called", () => {
+    const node = upgradedNode().electAndSync();
+    node.elapse(heartbeatMs);
+    node.sync();
+    expect(getNewest(node)).toBe(2);
+    expect([node.core.requireVersion(3), node.core.requireVersion(3)]).toEqual([null, null]);
+    expect(node.core.clusterVersion).toBe(2);
+    node.sync();
+    expect(node.core.clusterVersion).toBe(3);
+    expect(node.core.requireVersion(2)).toBeNull();
+    expect(getVersionEntries(node).map(parseClusterVersion)).toEqual([second, third]);
+  });
+
+  test.each([
+    [0, [3, 3], 2],
+    [2, [3, 2], 3],
+  ])("names node %i if it runs an older release", (id, versions, knownVersion) => {
+    const node = upgradedNode(versions, knownVersion).electAndSync();
+    expect(node.core.requireVersion(3)).toBe(`node ${id} runs an older release: upgrade it`);
+    expect(getNewest(node)).toBe(2);
+  });
+
+  test("names a member that is down, and does not raise the version when it returns", () => {
+    const node = upgradedNode().electAndSync();
+    for (let halves = 0; halves < 2; halves++) {
+      node.elapse(maxElectionTimeoutMs / 2);
+      node.sync([1]);
+    }
+    expect(node.core.requireVersion(3)).toMatch(/node 2 is unreachable.*RaiseVersion/);
+    for (let beats = 0; beats < 2; beats++) {
+      node.elapse(heartbeatMs);
+      node.sync();
+    }
+    expect(getNewest(node)).toBe(2);
+    expect(node.core.requireVersion(3)).toBeNull();
+    expect(getNewest(node)).toBe(3);
+  });
+
+  test("waits until a new leader has heard from every member", () => {
+    const node = upgradedNode().elect();
+    node.sync([1]);
+    expect(node.core.requireVersion(3)).toBeNull();
+    expect(getNewest(node)).toBe(2);
+  });
+
+  test("waits during a leadership transfer", () => {
+    const node = upgradedNode().electAndSync();
+    node.propose("a");
+    expect(node.core.transferLeadership(1)).toBe(true);
+    expect(node.core.requireVersion(3)).toBeNull();
+    expect(getNewest(node)).toBe(2);
+  });
+
+  test("reports that the leader's disk is nearly full", () => {
+    const node = upgradedNode().electAndSync();
+    node.core.setDiskIsLow(true);
+    expect(node.core.requireVersion(3)).toMatch("the disk of node 0 is nearly full");
+    expect(getNewest(node)).toBe(2);
+  });
+
+  test("does nothing on a follower", () => {
+    const node = upgradedNode();
+    expect(node.core.requireVersion(3)).toBeNull();
+    expect(getNewest(node)).toBe(2);
+  });
 });
 
 test("a version takes effect only when its entry is committed", () => {
