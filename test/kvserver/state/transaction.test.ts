@@ -249,3 +249,22 @@ test("a lease may have more keys than one entry expires, and is revoked in steps
   expect(Array.from(job as Iterable<void>).length).toBeGreaterThan(30);
   expect(machine.keyCount).toBe(0);
 });
+
+describe("PUT_NEXT", () => {
+  const next = { kind: OperationKind.putNext, key: bytes("f"), value: bytes("new") };
+  const resetCounter = { kind: put, key: bytes("f"), value: bytes("0") };
+
+  test("fails if the counter was lowered, even though its own key is free", () => {
+    const machine = machineOfVersion2();
+    const first = { kind: remove, key: bytes("f0000000000000001#") };
+    write(machine, operations(next, next, first, resetCounter));
+    expect(write(machine, operations(next))).toBe(Outcome.notANumber);
+    expect(pairsOf(machine)).toEqual({ f: "0", "f0000000000000002#": "new" });
+  });
+
+  test("never replaces an entry of its own transaction", () => {
+    const machine = machineOfVersion2();
+    expect(write(machine, operations(next, resetCounter, next))).toBe(Outcome.notANumber);
+    expect(pairsOf(machine)).toEqual({});
+  });
+});

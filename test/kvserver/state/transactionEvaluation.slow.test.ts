@@ -50,7 +50,9 @@ const rarely = <T>(arbitrary: fc.Arbitrary<T>): fc.Arbitrary<T | undefined> =>
   fc.oneof({ weight: 5, arbitrary: fc.constant(undefined) }, { weight: 1, arbitrary });
 const kind = (name: keyof typeof OperationKind) => fc.constant(OperationKind[name]);
 
-const key = oneOf("", "a", "b", "c", "d");
+/** The keys that PUT_NEXT writes first under the counter "b", so that other operations meet them. */
+const numberedKey = oneOf("b0000000000000001#", "b0000000000000002#", "b0000000000000003#");
+const key = fc.oneof({ weight: 5, arbitrary: oneOf("", "a", "b", "c", "d") }, numberedKey);
 const value = oneOf("", "1", "1", "2", "-7", "07", "9007199254740991", "x".repeat(1500));
 const lease = oneOf("L", "M");
 const flag = rarely(fc.constant(true));
@@ -100,6 +102,13 @@ const put = fc
   )
   .map(([fields, rest]) => ({ ...fields, ...rest }));
 
+const putNext = fc.record({
+  kind: kind("putNext"),
+  key: oneOf("b", "b", "c", "e"),
+  value,
+  ttlMs: rarely(ttlMs),
+});
+
 function txnOfDepth(depth: number): fc.Arbitrary<Init<Txn>> {
   const nested = depth === 0 ? [] : [fc.record({ kind: kind("txn"), txn: txnOfDepth(depth - 1) })];
   const operation = fc.oneof(
@@ -107,6 +116,7 @@ function txnOfDepth(depth: number): fc.Arbitrary<Init<Txn>> {
     { weight: 4, arbitrary: fc.record({ kind: kind("read"), read }) },
     fc.record({ kind: kind("append"), key, value }),
     fc.record({ kind: kind("add"), key, number: fc.constantFrom(1, -1, 5) }),
+    { weight: 2, arbitrary: putNext },
     inRange(fc.record({ kind: kind("delete"), previous: fc.boolean() })),
     fc.record({ kind: kind("grant"), lease, ttlMs }),
     fc.record({ kind: kind("revoke"), lease, mustExist: flag }),
