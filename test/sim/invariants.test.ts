@@ -540,24 +540,28 @@ test("a read that misses an entry committed before it arrived", () => {
   );
 });
 
-describe("the cluster version", () => {
-  const raising = versionEntry(2, 1, { version: 2, id: new Uint8Array(16).fill(7) });
-
-  function raise(): void {
-    a.becomeLeader(1);
-    for (const node of [a, b]) {
-      node.append({ index: 1, term: 1, command: new Uint8Array() });
-      node.append(raising);
-      node.log.versions.add(raising);
-    }
-    step(a, b);
+function raise(version = 2): void {
+  const raising = versionEntry(2, 1, { version, id: new Uint8Array(16).fill(7) });
+  a.becomeLeader(1);
+  for (const node of [a, b]) {
+    node.append({ index: 1, term: 1, command: new Uint8Array() });
+    node.append(raising);
+    node.log.versions.add(raising);
   }
+  step(a, b);
+}
 
+describe("the cluster version", () => {
   test("is raised beyond what a node supports", () => {
     a.knownVersion = b.knownVersion = 2;
     expect(violation(raise)).toMatch(/the version was raised to 2, but node 2 supports only 1/);
     invariants.versions.isForced = true;
     expect(violation(raise)).toBe("");
+  });
+
+  test("is raised past 2 unasked", () => {
+    for (const node of nodes) node.knownVersion = 3;
+    expect(violation(() => raise(3))).toMatch(/the version was raised to 3, but nobody asked/);
   });
 
   test("differs between two nodes", () => {

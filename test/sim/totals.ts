@@ -13,6 +13,8 @@ export class Totals {
   #clerkMoves = 0;
   #events = 0;
   readonly #etcd = { etcdCalls: 0, forwarded: 0, reproposed: 0, resent: 0 };
+  readonly #feeds = { appended: 0, unsupported: 0, followed: 0, trimmedCursors: 0 };
+  readonly #upgrades = { rollbacks: 0, raiseCalls: 0, raiseCrashes: 0 };
   readonly #members = { changes: 0, removals: 0, jointCrashes: 0 };
   readonly #faults = new Map<string, number>();
   readonly #startedAt = performance.now();
@@ -31,6 +33,10 @@ export class Totals {
     this.#locked += run.locked ?? 0;
     for (const name of ["etcdCalls", "forwarded", "reproposed", "resent"] as const)
       this.#etcd[name] += run[name] ?? 0;
+    for (const name of ["appended", "unsupported", "followed", "trimmedCursors"] as const)
+      this.#feeds[name] += run[name] ?? 0;
+    for (const name of ["rollbacks", "raiseCalls", "raiseCrashes"] as const)
+      this.#upgrades[name] += run[name] ?? 0;
     for (const [kind, count] of Object.entries(run.faults))
       this.#faults.set(kind, (this.#faults.get(kind) ?? 0) + count);
   }
@@ -56,6 +62,8 @@ export class Totals {
     const faults = [...this.#faults].sort((a, b) => b[1] - a[1]);
     const faultSummary = faults.reduce((sum, [, count]) => sum + count, 0);
     const { etcdCalls, forwarded, reproposed, resent } = this.#etcd;
+    const { appended, unsupported, followed, trimmedCursors } = this.#feeds;
+    const { rollbacks, raiseCalls, raiseCrashes } = this.#upgrades;
     return [
       `seeds              ${this.#seeds}`,
       `simulated          ${simulated.toFixed(0)} s`,
@@ -64,6 +72,9 @@ export class Totals {
       `client operations  ${this.#operations}, ${this.#completed} completed`,
       `etcd calls         ${etcdCalls} completed`,
       `forwarded writes   ${forwarded}, ${reproposed} proposed again in a later term, ${resent} in the same term`,
+      `feed appends       ${appended} applied, ${unsupported} not supported`,
+      `feed followers     ${followed} entries received, ${trimmedCursors} cursors trimmed`,
+      `upgrades           ${rollbacks} rollbacks, ${raiseCalls} calls of RaiseVersion, ${raiseCrashes} crashes during a raise`,
       `entries committed  ${this.#committed}`,
       `moves of Clerks    ${this.#clerkMoves}`,
       `locks held         ${this.#locked}`,

@@ -1,4 +1,4 @@
-import { parseClusterVersion } from "../../raft/core/clusterVersions.js";
+import { nativeVersion, parseClusterVersion } from "../../raft/core/clusterVersions.js";
 import type { ClusterVersion, LogEntry, RaftCore } from "../../raft/core/index.js";
 
 /** The subset of `NodeView` used here. */
@@ -17,13 +17,30 @@ interface Raising {
 export class VersionRules {
   /** Set when an operator has forced a version upgrade while nodes were down. */
   isForced = false;
+  /** The highest version that any leader has logged, even if its entry was lost. */
+  loggedVersion = 1;
+  #requestedVersion = nativeVersion;
   readonly #committed: Raising[] = [];
 
-  /** Checks that a leader's `entry` does not raise the version beyond what any node supports. */
+  get committedVersion(): number {
+    return this.#committed.at(-1)?.version.version ?? 1;
+  }
+
+  /** Called before a client or an operator does anything that needs this version. */
+  requested(version: number): void {
+    this.#requestedVersion = Math.max(this.#requestedVersion, version);
+  }
+
+  /** Checks that a leader's `entry` does not raise the version unasked, or beyond what any node supports. */
   logged(entry: LogEntry, nodes: readonly Node[]): string | null {
     const raised = parseClusterVersion(entry);
+    if (raised === undefined) return null;
+    this.loggedVersion = Math.max(this.loggedVersion, raised.version);
     // The initial version entry is exempt, because a new cluster's leader does not wait to hear from all members.
-    if (raised === undefined || this.isForced || entry.index === 1) return null;
+    if (entry.index === 1) return null;
+    if (raised.version > this.#requestedVersion)
+      return `the version was raised to ${raised.version}, but nobody asked for it`;
+    if (this.isForced) return null;
     const old = nodes.find(({ knownVersion }) => knownVersion < raised.version);
     if (old === undefined) return null;
     return `the version was raised to ${raised.version}, but node ${old.id} supports only ${old.knownVersion}`;

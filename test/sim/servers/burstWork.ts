@@ -77,7 +77,7 @@ export class BurstWork {
   async #readAndRecord(): Promise<void> {
     const calledWrites = this.#reports.length;
     try {
-      const value = await this.#clerk.get(this.#key, this.#drawOptions());
+      const value = await this.#clerk.get(this.#key, drawCallOptions(this.#prng, this.#after));
       this.#reads.push({ calledWrites, seen: value ? Number(value.split("#").at(-1)) : -1 });
     } catch (error) {
       if (!(error instanceof ClerkError)) throw error;
@@ -87,7 +87,10 @@ export class BurstWork {
   async #writeAndRecord(): Promise<void> {
     const number = this.#reports.push("unknown") - 1;
     try {
-      this.#reports[number] = await this.#write(`#${number}`, this.#drawOptions());
+      this.#reports[number] = await this.#write(
+        `#${number}`,
+        drawCallOptions(this.#prng, this.#after),
+      );
     } catch (error) {
       if (!(error instanceof ClerkError)) throw error;
       if (!error.mayHaveHappened) this.#reports[number] = "not applied";
@@ -107,14 +110,14 @@ export class BurstWork {
     const { ok, revision } = await transaction.put(key, value).commit(options);
     return ok ? revision : "not applied";
   }
+}
 
-  #drawOptions(): CallOptions {
-    const prng = this.#prng;
-    if (prng.chance(0.7)) return {};
-    const ms = prng.int(1, prng.pick(patiencesMs));
-    if (prng.chance(0.5)) return { timeoutMs: ms };
-    const controller = new AbortController();
-    this.#after(ms, () => controller.abort());
-    return { signal: controller.signal };
-  }
+/** Gives some calls a short deadline, or cancels them. */
+export function drawCallOptions(prng: Prng, after: After): CallOptions {
+  if (prng.chance(0.7)) return {};
+  const ms = prng.int(1, prng.pick(patiencesMs));
+  if (prng.chance(0.5)) return { timeoutMs: ms };
+  const controller = new AbortController();
+  after(ms, () => controller.abort());
+  return { signal: controller.signal };
 }

@@ -1,4 +1,5 @@
 import type { KvOptions } from "../../../kvserver/options.js";
+import { nativeVersion } from "../../../raft/core/index.js";
 import { raftDefaults, type RaftOptions } from "../../../raft/options.js";
 import type { Prng } from "../../support/prng.js";
 import { drawFaults } from "../faults.js";
@@ -69,6 +70,8 @@ export interface ClientTuning {
   readonly storeChance: number;
   /** Whether the clients also compete for a lock. */
   readonly locks: boolean;
+  /** Whether the clients also append to a feed, and follow it. Ignored with `commandCodec=boost`. */
+  readonly feeds: boolean;
   readonly timeoutMs: number;
 }
 
@@ -86,6 +89,8 @@ export interface SteadyTuning {
 export interface ServerTuning extends ClusterTuning {
   /** Number of nodes that start with an old binary and are upgraded during the run. */
   readonly oldVersionNodes: number;
+  /** The highest cluster version that the old binary supports. With 2, a `RollingUpgrade` also rolls nodes back. */
+  readonly oldVersion: number;
   readonly raft: Partial<RaftOptions>;
   readonly kv: Partial<KvOptions>;
   readonly segmentBytes: number;
@@ -128,8 +133,14 @@ export const plainClients: ClientTuning = {
   largeChance: 0,
   storeChance: 0,
   locks: false,
+  feeds: false,
   timeoutMs: 3_000,
 };
+
+/** Whether some nodes start with a binary that keeps the cluster in C++-compatible mode until they are upgraded. */
+export function hasVersion1Nodes({ oldVersionNodes, oldVersion }: ServerTuning): boolean {
+  return oldVersionNodes > 0 && oldVersion < nativeVersion;
+}
 
 export const healthyDisk: DiskTuning = {
   minSyncMs: 0.1,
@@ -143,18 +154,21 @@ export const healthyDisk: DiskTuning = {
 const linkedChance = 0.25;
 /** Fraction of the remaining runs that have membership changes. */
 const membersChance = 0.5;
+const feedsChance = 0.6;
+/** Fraction of runs in which all nodes start with the previous release. */
+const previousReleaseChance = 0.4;
 
 export function drawTuning(prng: Prng): ServerTuning {
   const tuning = drawCluster(prng);
-  return {
-    ...tuning,
-    client: {
-      ...tuning.client,
-      etcdClients: prng.int(0, 2),
-      v1Clients: prng.int(0, 2),
-      memberClerks: prng.pick([0, 0, 2]),
-    },
+  const client = {
+    ...tuning.client,
+    etcdClients: prng.int(0, 2),
+    v1Clients: prng.int(0, 2),
+    memberClerks: prng.pick([0, 0, 2]),
+    feeds: prng.chance(feedsChance),
   };
+  if (!prng.chance(previousReleaseChance)) return { ...tuning, client };
+  return { ...tuning, client, oldVersion: nativeVersion, oldVersionNodes: tuning.nodes };
 }
 
 function drawCluster(prng: Prng): ServerTuning {
@@ -229,6 +243,7 @@ function drawRough(prng: Prng): ServerTuning {
   return {
     nodes: prng.pick([1, 3, 3, 3, 5, 5, 5, 7]),
     oldVersionNodes: prng.pick([0, 0, 1, 3]),
+    oldVersion: 1,
     runMs: 10_000,
     raft: { ...drawRaft(prng), readMode, maxLeaseClockDriftPpm: tightBoundPpm(maxClockDrift) },
     kv: {
@@ -312,6 +327,7 @@ function drawClient(prng: Prng): ClientTuning {
     largeChance: 0,
     storeChance: prng.pick([0, 0.3, 0.9]),
     locks: prng.chance(0.5),
+    feeds: false,
     timeoutMs: prng.pick([500, 3_000]),
     etcdClients: 0,
     v1Clients: 0,

@@ -11,7 +11,7 @@ import { formatAddress } from "../../../lib/address.js";
 import type { ClerkEnvironment } from "../../../lib/environment.js";
 import { Err, readErr } from "../../../proto/err.js";
 import type { mprpc } from "../../../proto/index.js";
-import { Outcome, type KvReply } from "../../../proto/keyValue.js";
+import { Outcome, type KvReply, type WriteBatchReply } from "../../../proto/keyValue.js";
 import { MprpcChannel } from "../../../rpc/index.js";
 import { rpcDefaults } from "../../../rpc/options.js";
 import type { HistoryRecorder, OperationCall } from "../../support/linearizability/index.js";
@@ -20,9 +20,11 @@ import type { Prng } from "../../support/prng.js";
 import { toHostName, port, type SimProcess } from "../sockets/simTcp.js";
 import { ordinaryUser } from "./accessWork.js";
 import { BurstWork } from "./burstWork.js";
+import { FeedWork } from "./feedWork.js";
 import { drawLargeBytes, isLargeKey, largeValue, summarizeValue } from "./largeValues.js";
 import { LockWork } from "./lockWork.js";
 import { RushWork } from "./rushWork.js";
+import { hasVersion1Nodes, latestVersion } from "./serverTuning.js";
 import { SimChannel, type SimChannelOptions } from "./simChannel.js";
 import type { ServerContext, SimServer } from "./simServer.js";
 import { SimStream } from "./simStream.js";
@@ -38,8 +40,11 @@ const notDone: ReadonlySet<Err | Outcome | null> = new Set([
   Outcome.sessionExpired,
 ]);
 
-function isRejection(reply: ServerReply | KvReply | MemberList): boolean {
+type Reply = ServerReply | KvReply | WriteBatchReply | MemberList;
+
+function isRejection(reply: Reply): boolean {
   if ("members" in reply) return false;
+  if ("rejections" in reply && reply.rejections.length > 0) return true;
   return notDone.has("outcome" in reply ? reply.outcome : readErr(reply.Err));
 }
 
@@ -53,7 +58,7 @@ export function isTooLarge(error: unknown): boolean {
  * node's pre-upgrade version cached.
  */
 function isExpectedError(error: ClerkError, { tuning }: ServerContext): boolean {
-  if (error.code === "NOT_SUPPORTED") return tuning.oldVersionNodes > 0;
+  if (error.code === "NOT_SUPPORTED") return hasVersion1Nodes(tuning);
   return isTooLarge(error) || ["LEASE_EXPIRED", "LEASE_NOT_FOUND"].includes(error.code);
 }
 
@@ -95,7 +100,7 @@ export function getChannelOptions(
     },
     timeoutMs: 1_000,
     getServerIncarnation: () => server()?.starts ?? 0,
-    isRejection: (reply) => isRejection(reply as ServerReply | KvReply | MemberList),
+    isRejection: (reply) => isRejection(reply as Reply),
   };
 }
 
@@ -179,6 +184,19 @@ export class SimClient {
     const context = { clerk: this.#clerk, prng, referee, after: this.#after, failed };
     const rushes = (this.rushes = new RushWork(this.#name, context));
     return new LockWork(context, () => rushes.run());
+  }
+
+  createFeedWork(prng: Prng): FeedWork {
+    const { feedReferee, invariants, tuning, failed } = this.#context;
+    return new FeedWork(this.#name, {
+      clerk: this.#clerk,
+      prng,
+      referee: feedReferee,
+      mayLackWatches: hasVersion1Nodes(tuning),
+      after: this.#after,
+      appending: () => invariants.versions.requested(latestVersion),
+      failed,
+    });
   }
 
   #environment(): ClerkEnvironment {

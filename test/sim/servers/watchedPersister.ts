@@ -15,10 +15,17 @@ export class WatchedPersister implements Persister {
   /** The state reported as durable so far. */
   readonly promised: DurableState;
   readonly #inner: Persister;
+  readonly #saving: (entries: readonly LogEntry[]) => void;
   /** In-flight writes, in order. */
   #pending: LogWrite[] = [];
 
-  constructor(inner: Persister, promised: DurableState) {
+  /** @param saving called with the entries of each save. */
+  constructor(
+    inner: Persister,
+    promised: DurableState,
+    saving: (entries: readonly LogEntry[]) => void = () => {},
+  ) {
+    this.#saving = saving;
     this.#inner = inner;
     this.promised = promised;
   }
@@ -90,6 +97,7 @@ export class WatchedPersister implements Persister {
 
   save(batch: SaveBatch, onDurable: () => void): void {
     const write: LogWrite = batch;
+    this.#saving(write.entries ?? []);
     this.#pending.push(write);
     this.#inner.save(batch, () => {
       this.#settle(write);
