@@ -42,6 +42,7 @@ export interface Mutant extends Edit {
     | "batch"
     | "recipes"
     | "jobs"
+    | "feed"
     | "access";
   /** Additional edits, applied after the first. */
   readonly also?: readonly Edit[];

@@ -10,6 +10,7 @@ import { commandLineMutants } from "./commandLineMutants.js";
 import { dataMutants } from "./dataMutants.js";
 import { directoryMutants } from "./directoryMutants.js";
 import { electionMutants } from "./electionMutants.js";
+import { feedMutants } from "./feedMutants.js";
 import { http2Mutants } from "./http2Mutants.js";
 import { identityMutants } from "./identityMutants.js";
 import { jobControlMutants } from "./jobControlMutants.js";
@@ -63,6 +64,7 @@ export const mutants: readonly Mutant[] = [
   ...batchMutants,
   ...recipeMutants,
   ...jobControlMutants,
+  ...feedMutants,
   ...cancelMutants,
   ...accessMutants,
 ];

@@ -195,6 +195,11 @@ const suites: Readonly<Record<Layer, Readonly<Record<SuiteName, readonly string[
       "test/clerk/recipes/queueSharing.slow.test.ts",
     ],
   },
+  feed: {
+    seeds: ["test/sim/servers/feeds.slow.test.ts"],
+    scenarios: ["test/kvserver/state/"],
+    rules: ["test/clerk/feed/", "test/raft/core/clusterVersions.test.ts"],
+  },
   recipes: { seeds: ["test/sim/recipes/"], scenarios: [], rules: [] },
   access: {
     seeds: ["test/kvserver/requests/secrecy.test.ts"],

@@ -3,7 +3,7 @@ import type { Mutant } from "./mutant.js";
 const leader = "raft/core/leader.ts";
 const layer = "core";
 
-/** The cluster version, which is raised once every member supports the next one. */
+/** The cluster version, which is raised only if every member supports the new one. */
 export const versionMutants: readonly Mutant[] = [
   {
     name: "new cluster starts C++-compatible",
@@ -15,11 +15,11 @@ export const versionMutants: readonly Mutant[] = [
   },
   {
     name: "version raised past an old binary",
-    breaks: "the leader raises the version to its own maximum as soon as all members respond",
+    breaks: "the leader raises the version as soon as all members respond, whatever they support",
     layer,
     file: leader,
-    from: "ackedSentAt > activeSince ? knownVersion : 0",
-    to: "ackedSentAt > activeSince ? Math.max(version, knownVersion) : 0",
+    from: "if (knownVersion < version) return describeOldNode(id);",
+    to: "",
   },
   {
     name: "version raised while a member is down",
@@ -27,8 +27,17 @@ export const versionMutants: readonly Mutant[] = [
       "the leader trusts the last version that a down member reported, although it may be downgraded",
     layer,
     file: leader,
-    from: "ackedSentAt > activeSince ? knownVersion : 0",
-    to: "ackedSentAt < activeSince ? Math.max(1, knownVersion) : knownVersion",
+    from: "const activeSince = now - this.#options.maxElectionTimeoutMs;",
+    to: "const activeSince = -Infinity;",
+  },
+  {
+    name: "version raised before a member has responded",
+    breaks:
+      "a new leader trusts what a member reported in an earlier term, although it may be down",
+    layer,
+    file: leader,
+    from: "if (ackedSentAt <= activeSince) return null;",
+    to: "",
   },
   {
     name: "new version sent to an old binary",
