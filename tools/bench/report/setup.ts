@@ -13,6 +13,7 @@ export const sections = [
   "rpc",
   "failover",
   "recipes",
+  "feeds",
   "scaling",
   "startup",
   "aged",
@@ -20,7 +21,7 @@ export const sections = [
 ] as const;
 export type Section = (typeof sections)[number];
 
-/** What was measured, and where. Sections are published together only if all of this is equal. */
+/** What was measured, and where. A run is resumed only if all of this is equal. */
 export interface Setup {
   readonly commit: string;
   readonly machine: string;
@@ -32,6 +33,8 @@ export interface Results {
   readonly date: string;
   readonly setup: Setup;
   readonly sections: Partial<Record<Section, readonly Row[]>>;
+  /** The sections that `--update` has measured since, in runs of their own. */
+  readonly updates?: Partial<Record<Section, Pick<Results, "date" | "setup">>>;
 }
 
 function run(program: string, ...args: string[]): string {
@@ -61,7 +64,8 @@ function readVersions(selected: readonly Section[]): Record<string, string> {
   const versions: Record<string, string> = { "Node.js": process.versions.node };
   if (
     selected.some(
-      (section) => !["single", "rpc", "recipes", "scaling", "aged", "pages"].includes(section),
+      (section) =>
+        !["single", "rpc", "recipes", "feeds", "scaling", "aged", "pages"].includes(section),
     )
   ) {
     const etcd = /Version: (\S+)/.exec(readOutput("etcd", "--version", getEtcd))![1]!;
@@ -72,7 +76,7 @@ function readVersions(selected: readonly Section[]): Record<string, string> {
   }
   if (
     selected.some((section) =>
-      ["application", "clerk", "recipes", "aged", "pages"].includes(section),
+      ["application", "clerk", "recipes", "feeds", "aged", "pages"].includes(section),
     )
   )
     versions["Redis"] = /v=(\S+)/.exec(

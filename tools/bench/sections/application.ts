@@ -14,7 +14,7 @@ import { startRedis } from "../support/redis.js";
 import { measureRounds, type Plan, type Row, type Sample } from "../support/results.js";
 import type { Connection, Operation, Report, Request } from "./applicationProcess.js";
 
-interface Target {
+export interface Target {
   readonly name: Connection["client"];
   readonly applications: readonly ChildProcess[];
   /** The applications and their servers. */
@@ -64,7 +64,7 @@ const durationMs = 1_500;
 /** A run ends by draining the lock's queue. In a short run, few handoffs would happen while the queue is full. */
 const handoffDurationMs = 10_000;
 /** V8 needs several seconds to optimize six threads on a small machine. */
-const warmUpMs = 6_000;
+export const warmUpMs = 6_000;
 /** Long enough to dwarf the CPU time and the syncs. */
 const roundTripMs = 80;
 
@@ -73,7 +73,7 @@ function ask<Reply>(application: ChildProcess, message: Connection | Request): P
   return receiveMessage<Reply>(application);
 }
 
-async function startTarget(connections: Connection[], servers: number[]): Promise<Target> {
+export async function startTarget(connections: Connection[], servers: number[]): Promise<Target> {
   const applications = connections.map(() =>
     supervise(fork(new URL("applicationProcess.js", import.meta.url), { silent: true })),
   );
@@ -82,7 +82,7 @@ async function startTarget(connections: Connection[], servers: number[]): Promis
   return { name: connections[0]!.client, applications, pids };
 }
 
-async function startEmbedded(route: RouteToPeer = async (port) => port): Promise<Target> {
+export async function startEmbedded(route: RouteToPeer = async (port) => port): Promise<Target> {
   const dir = await mkdtemp(path.join(tmpdir(), "embedded-"));
   const ports = await freePorts(clusterSize);
   const peers = (await Promise.all(ports.map(route))).map((port) => `${host}:${port}`);
@@ -145,9 +145,9 @@ async function select(
   return [applications[areLeaders.indexOf(at === "leader")]!];
 }
 
-async function run(
+export async function run(
   target: Target,
-  { operation, at, inFlight, intervalMs }: Workload,
+  { operation, at, inFlight, intervalMs }: Omit<Workload, "name">,
   ms: number,
 ): Promise<Sample> {
   const selected = await select(target, at);

@@ -43,9 +43,11 @@ async function measureRelease(
   return { name, samples: { bound: [{ MiB: boundMiB }], measured: [{ MiB: readMiB(server) }] } };
 }
 
-async function measureWorkload(
+/** @param index keeps the keys of the server's workloads apart. */
+export async function measureWorkload(
   server: Server,
   workload: Workload,
+  index: number,
   { rounds, scale }: Plan,
 ): Promise<Row> {
   const { name, size, cases, unit = "CPU ms" } = workload;
@@ -53,7 +55,7 @@ async function measureWorkload(
   for (const at of [0, 1]) {
     const isSecond = at === 1;
     const count = Math.ceil(size * scale) * (isSecond && cases === undefined ? 10 : 1);
-    const prefix = `${workloads.indexOf(workload)}/${at}/`;
+    const prefix = `${index}/${at}/`;
     const view = server.clerk.namespace(prefix);
     const run = await workload.prepare({ server, view, prefix, keys: listKeys(count), isSecond });
     targets.push({ name: cases?.[at] ?? count.toLocaleString("en-US"), run });
@@ -77,6 +79,7 @@ export async function measure(plan: Plan): Promise<Row[]> {
   }
   const server = await Server.start();
   const rows: Row[] = [];
-  for (const workload of workloads) rows.push(await measureWorkload(server, workload, plan));
+  for (const [at, workload] of workloads.entries())
+    rows.push(await measureWorkload(server, workload, at, plan));
   return [...(await Promise.all(releases)), ...rows];
 }
