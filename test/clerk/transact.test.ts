@@ -337,6 +337,7 @@ describe("in virtual time", () => {
     const error = await getFailure(cluster.wait(numbers.transact(work, { timeoutMs: 1_000 })));
     expect(error).toMatchObject({ code: "CONFLICT", mayHaveHappened: false, key: "n" });
     expect(error.message).toContain("writes through the Clerk");
+    expect(error.message).toContain("add, a guarded counter, a Feed or withLock");
     expect(cluster.model.data).not.toHaveProperty("result");
   });
 
@@ -346,6 +347,7 @@ describe("in virtual time", () => {
     const error = await getFailure(cluster.wait(update));
     expect(error.code).toBe("TIMEOUT");
     expect(error.message).toContain("writes it through the Clerk");
+    expect(error.message).toContain("add, a guarded counter, a Feed or withLock");
   });
 
   it("a function that hangs fails at the deadline, and gives up its turn", async () => {
