@@ -15,6 +15,7 @@ This page lists each entry point's functions, methods, options and defaults. To 
 | Run the store in an application | [startNode](#startnode), [StartNodeOptions](#startnodeoptions), [StoreSettings](#storesettings) |
 | Connect to a cluster | [Clerk](#clerk), [ClerkSettings](#clerksettings) |
 | Read, write, watch and lock | [Namespace](#namespace), whose methods a Clerk has too, and [Transaction](#transaction) |
+| Append and follow in order | [Feed](#feed) |
 | Run jobs | [Queue](#queue), [cron](#cron) |
 | Serve and call RPCs | [RpcProvider](#rpcprovider), [MprpcChannel](#mprpcchannel) |`;
 
@@ -75,13 +76,24 @@ function formatItem(member, indent) {
   const declarations = describe(member, name).map((line) =>
     toCode(line.replace(/ \(readonly\)$/, "")),
   );
-  const text = formatComment(member).replaceAll(/\n(?=.)/g, `\n${indent}  `);
+  const text = formatItemText(member).replaceAll(/\n(?=.)/g, `\n${indent}  `);
   return [
     `${indent}- ${declarations.join(", ")}${text && `: ${text}`}`,
     ...listMembers(member)
       .filter(({ comment }) => comment !== undefined)
       .flatMap((child) => formatItem(child, `${indent}  `)),
   ];
+}
+
+/** An inherited method, or an option that every call has, links to its description instead of repeating it. */
+function formatItemText(member) {
+  const text = formatComment(member);
+  const original = member.inheritedFrom?.reflection;
+  const base = original?.parent;
+  const isShared = base?.name === "CallOptions" || (base && member.signatures !== undefined);
+  return isShared && formatComment(original) === text
+    ? `See [${base.name}](#${base.name.toLowerCase()}).`
+    : text;
 }
 
 const toCode = (text) => (text.includes("`") ? `\`\` ${text} \`\`` : `\`${text}\``);

@@ -23,7 +23,6 @@ async function run(
   });
   const { code, err } = await runProgram(`import assert from "node:assert/strict";
     import { randomUUID } from "node:crypto";
-    import { once } from "node:events";
     import { fromKey, toKey } from "mprpc-raft";
     const node = await startNode({ dataDir: ${JSON.stringify(tempDir())} });
     const { clerk } = node;
@@ -104,81 +103,113 @@ test("the audit trail has every change in order, also of a record that is create
     const last = await prices.get("9");
     await prices.delete("9");
     await setPrice("9", -1, "eve");
-    const entries = (await trail.list({ prefix: toKey("9") }).toArray()).map(({ value }) => value);
+    const entries = (await getTrail("9").list().toArray()).map(({ value }) => value);
     assert.deepEqual(entries.pop(), { by: "eve", to: -1 });
     assert.equal(entries.length, 50);
     assert.deepEqual([...entries.map(({ from }) => from), last], [undefined, ...entries.map(({ to }) => to)]);`;
   expect(await run("setPrice", scenario)).toEqual(passed);
 });
 
-test("server-sent events reach a reading client, and the others are dropped", async () => {
+/** Serves `streamNews`, and reads its events as `EventSource` would. */
+const eventClient = String.raw`
+  import { createServer, get } from "node:http";
+  import { createInterface } from "node:readline";
+  const server = createServer().listen(0, "127.0.0.1");
+  await once(server, "listening");
+  async function connect(lastEventId) {
+    const headers = lastEventId ? { "last-event-id": lastEventId } : {};
+    const client = get({ host: "127.0.0.1", port: server.address().port, agent: false, headers });
+    const [request, response] = await once(server, "request");
+    return { client: client.on("error", () => {}), request, response };
+  }
+  async function subscribe(lastEventId) {
+    const { client, request, response } = await connect(lastEventId);
+    const served = streamNews(request, response);
+    const body = (await once(client, "response"))[0].on("error", () => {});
+    return { body, response, served };
+  }
+  function read({ body }) {
+    const events = [];
+    let event = {};
+    createInterface(body).on("error", () => {}).on("line", (line) => {
+      const [, field, text] = /^(\w*):? ?(.*)$/.exec(line);
+      if (field !== "") event[field] = text;
+      if (line !== "") return;
+      if ("data" in event) events.push(event);
+      event = {};
+    });
+    return events;
+  }
+  const getIds = (events) => events.map(({ id }) => Number(id));`;
+
+function runEvents(scenario: string): ReturnType<typeof run> {
+  const shutdown = 'server.closeAllConnections(); await once(server.close(), "close");';
+  const setup = 'import { Feed } from "mprpc-raft";';
+  return run("streamNews", `${eventClient}${scenario}${shutdown}`, setup);
+}
+
+test("server-sent events resume after the last event, and end when their client leaves", async () => {
   const scenario = String.raw`
-    import { createServer, get } from "node:http";
-    import { createInterface } from "node:readline";
-    const server = createServer().listen(0, "127.0.0.1");
-    await once(server, "listening");
-    const store = clerk.json("flag/");
-    async function connect() {
-      const request = get({ host: "127.0.0.1", port: server.address().port, agent: false });
-      const [, response] = await once(server, "request");
-      return { request: request.on("error", () => {}), response };
-    }
-    async function subscribe() {
-      const { request, response } = await connect();
-      streamFlags(response);
-      return (await once(request, "response"))[0].on("error", () => {});
-    }
-    async function follow() {
-      const state = new Map();
-      const lines = createInterface(await subscribe()).on("error", () => {});
-      lines.on("line", (line) => {
-        if (!line.startsWith("data: ")) return assert.match(line, /^(event: (reset|change)|:|)$/);
-        for (const { key, value } of JSON.parse(line.slice(6)))
-          if (value === undefined) state.delete(key);
-          else state.set(key, value);
-      });
-      return state;
-    }
-
     const early = await connect();
-    early.request.destroy();
+    early.client.destroy();
     await once(early.response, "close");
-    streamFlags(early.response);
-    (await subscribe()).destroy();
-    await until(() => maxBacklogs.size === 0);
+    await streamNews(early.request, early.response);
 
-    const [reader] = [await follow(), await subscribe()];
-    const odd = "a\n\nevent: x\r\ndata: y";
-    await store.transaction().put(odd, odd).put("__proto__", null).put("gone", 1).commit();
-    await store.delete("gone");
-    // The state outgrows the backlog's limit, which must not keep a new client from starting.
-    for (let at = 0; at < 6 || maxBacklogs.size > 1; at++) {
-      const value = String(at).padEnd(1e6);
-      await store.put("large" + (at % 6), value);
-      await until(() => reader.get("large" + (at % 6)) === value);
+    const values = ["a\n\nevent: x\r\ndata: y", ...times(199, (at) => ({ at, text: "緑茶" }))];
+    const appending = (async () => {
+      for (const value of values) await news.append(value);
+    })();
+    const received = [];
+    while (received.length < values.length) {
+      const stream = await subscribe(received.at(-1)?.id);
+      const events = read(stream);
+      await until(() => events.length > 0);
+      stream.body.destroy();
+      await stream.served;
+      received.push(...events.slice(0, 20));
     }
-    // The map restarts its watch, which misses these writes.
-    prototype.watchRange = async function* (...args) {
-      await store.transaction().delete("large0").put("missed", 1).commit();
-      yield* watchRange.apply(this, args);
-    };
-    await watch.return();
-    await until(() => reader.has("missed"));
-    const late = await follow();
-    await store.put("last", true);
-    await until(() => reader.has("last") && late.has("last"));
-    const stored = new Map((await store.list().toArray()).map(({ key, value }) => [key, value]));
-    assert.deepEqual([reader, late], [stored, stored]);
-    ${blocks.find((block) => block.includes("flags.stop()"))}
-    await once(server.close(), "close");`;
-  const setup = `
-    const prototype = Object.getPrototypeOf(clerk.json("flag/"));
-    const { watchRange } = prototype;
-    let watch;
-    prototype.watchRange = function (...args) {
-      return (watch = watchRange.apply(this, args));
-    };`;
-  expect(await run("streamFlags", scenario, setup)).toEqual(passed);
+    await appending;
+    assert.deepEqual(getIds(received), times(200, (at) => at + 1));
+    assert.deepEqual(received.map(({ data }) => JSON.parse(data)), values);
+    // An open stream must not hold up the shutdown.
+    await subscribe("200");`;
+  expect(await runEvents(scenario)).toEqual(passed);
+});
+
+test("a slow client of server-sent events has a bounded backlog, delays no other, and misses nothing", async () => {
+  const scenario = `
+    const [slow, leaving, fast] = [await subscribe(), await subscribe(), read(await subscribe())];
+    const count = 400;
+    for (let at = 0; at < count; at++) await news.append("x".repeat(100_000));
+    await until(() => fast.length === count);
+    for (const { response } of [slow, leaving]) {
+      await until(() => response.writableNeedDrain);
+      assert.ok(response.writableLength < 300_000);
+    }
+    leaving.body.destroy();
+    await leaving.served;
+    const late = read(slow);
+    await until(() => late.length === count);
+    assert.deepEqual(getIds(late), times(count, (at) => at + 1));`;
+  expect(await runEvents(scenario)).toEqual(passed);
+});
+
+test("server-sent events reset a cursor that is trimmed, beyond the end or malformed", async () => {
+  const scenario = `
+    await Promise.all(times(5, (at) => news.append(at)));
+    await news.trim({ keep: 2 });
+    for (const cursor of ["2", "6", "-1", "x"]) {
+      const stream = await subscribe(cursor);
+      const events = read(stream);
+      await once(stream.body, "end");
+      assert.deepEqual(events, [{ id: "", event: "reset", data: "" }]);
+    }
+    for (const cursor of ["", "3"]) {
+      const events = read(await subscribe(cursor));
+      await until(() => events.length === 2);
+      assert.deepEqual(getIds(events), [4, 5]);
+    }`;
+  expect(await runEvents(scenario)).toEqual(passed);
 });
 
 test("deleting a tenant waits for its tasks, and leaves no key of it and all of the others", async () => {
@@ -258,6 +289,6 @@ test("each customer has its own limit and concurrency, and workers for as long a
     await hooksOf("slow").idle();
     await Promise.all(stops.map((stop) => stop()));
     assert.deepEqual(await Promise.all(["slow", "a/b"].map(countWorkers)), [0, 0]);`;
-  const setup = 'import { liveMap, Queue } from "mprpc-raft";';
+  const setup = 'import { Queue } from "mprpc-raft";';
   expect(await run("serveCustomers", scenario, setup)).toEqual(passed);
 });

@@ -62,7 +62,7 @@ function findTableCode(page: string): string {
 }
 
 it("the table of calls in README.md compiles", async () => {
-  const code = `import { cron, Queue } from "mprpc-raft";
+  const code = `import { cron, Feed, Queue } from "mprpc-raft";
     import { Clerk } from "mprpc-raft/clerk";
     declare const migrate: () => void, sendReport: () => void, send: (message: unknown) => void;
     const clerk = new Clerk("nodes.conf");
