@@ -20,12 +20,36 @@ This page lists each entry point's functions, methods, options and defaults. To 
 | Serve and call RPCs | [RpcProvider](#rpcprovider), [MprpcChannel](#mprpcchannel) |`;
 
 export function formatPage(project) {
-  return `${[introduction, ...project.children.flatMap(formatModule)].filter(Boolean).join("\n\n")}\n`;
+  const owners = findOwners(project);
+  const modules = project.children.flatMap((module) => formatModule(module, owners));
+  return `${[introduction, ...modules].filter(Boolean).join("\n\n")}\n`;
+}
+
+/** A shorter description is repeated, because a link would save nothing. */
+const minLinkedLength = 60;
+
+/**
+ * Interfaces share methods, and the options of every call. The interface with the fewest members describes such a member,
+ * and the others link to it.
+ * @returns the name of that interface, by the member's formatted item.
+ */
+function findOwners(project) {
+  const interfaces = project
+    .getReflectionsByKind(ReflectionKind.Interface)
+    .toSorted((a, b) => listMembers(b).length - listMembers(a).length);
+  return new Map(
+    interfaces.flatMap((owner) =>
+      listMembers(owner)
+        .filter((member) => member.signatures !== undefined || owner.name === "CallOptions")
+        .filter((member) => formatComment(member).length >= minLinkedLength)
+        .map((member) => [formatItem(member, "")[0], owner.name]),
+    ),
+  );
 }
 
 const isReference = (reflection) => reflection.kindOf(ReflectionKind.Reference);
 
-function formatModule(module) {
+function formatModule(module, owners) {
   const names = module.children.filter(isReference).map(({ name }) => `\`${name}\``);
   return [
     `## ${module.name}`,
@@ -34,12 +58,12 @@ function formatModule(module) {
     ...module.children
       .filter((child) => !isReference(child))
       .toSorted((a, b) => a.name.localeCompare(b.name, "en"))
-      .flatMap(formatExport),
+      .flatMap((child) => formatExport(child, owners)),
   ];
 }
 
 /** Properties are items of a list. Each method of a class has a heading, so that it can be looked up. */
-function formatExport(reflection) {
+function formatExport(reflection, owners) {
   const isClass = reflection.kindOf(ReflectionKind.Class);
   // A class links to its base class instead of repeating it. An interface lists all of its options.
   const base = isClass ? reflection.extendedTypes?.[0]?.reflection : undefined;
@@ -51,7 +75,12 @@ function formatExport(reflection) {
     base && `It also has the members of [${base.name}](#${base.name.toLowerCase()}).`,
     members
       .filter((member) => !isMethod(member))
-      .flatMap((member) => formatItem(member, ""))
+      .flatMap((member) => {
+        const item = formatItem(member, "");
+        const owner = owners.get(item[0]) ?? reflection.name;
+        if (owner === reflection.name) return item;
+        return formatItem(member, "", `See [${owner}](#${owner.toLowerCase()}).`);
+      })
       .join("\n"),
     ...members
       .filter(isMethod)
@@ -71,29 +100,18 @@ function formatDeclaration(reflection) {
   return [lines.map(toCode).join("\\\n"), formatComment(reflection)];
 }
 
-function formatItem(member, indent) {
+function formatItem(member, indent, description = formatComment(member)) {
   const name = member.name + (member.flags.isOptional ? "?" : "");
   const declarations = describe(member, name).map((line) =>
     toCode(line.replace(/ \(readonly\)$/, "")),
   );
-  const text = formatItemText(member).replaceAll(/\n(?=.)/g, `\n${indent}  `);
+  const text = description.replaceAll(/\n(?=.)/g, `\n${indent}  `);
   return [
     `${indent}- ${declarations.join(", ")}${text && `: ${text}`}`,
     ...listMembers(member)
       .filter(({ comment }) => comment !== undefined)
       .flatMap((child) => formatItem(child, `${indent}  `)),
   ];
-}
-
-/** An inherited method, or an option that every call has, links to its description instead of repeating it. */
-function formatItemText(member) {
-  const text = formatComment(member);
-  const original = member.inheritedFrom?.reflection;
-  const base = original?.parent;
-  const isShared = base?.name === "CallOptions" || (base && member.signatures !== undefined);
-  return isShared && formatComment(original) === text
-    ? `See [${base.name}](#${base.name.toLowerCase()}).`
-    : text;
 }
 
 const toCode = (text) => (text.includes("`") ? `\`\` ${text} \`\`` : `\`${text}\``);
