@@ -15,6 +15,7 @@ import {
   decodeClusterId,
   firstVersion,
   nativeVersion,
+  UnknownVersionError,
   type Members,
   type ClusterVersion,
   type LogEntry,
@@ -23,11 +24,11 @@ import {
 import { MemberKey } from "../../raft/handshake/memberKey.js";
 import { WalPersister, type WalPersisterOptions } from "../../raft/persister/index.js";
 import type { StorageOptions } from "../../raft/persister/options.js";
-import type { SnapshotWriter } from "../../raft/persister/persister.js";
 import { isForStateMachine } from "../commandHead.js";
 import { createCluster, withIdentities } from "../identity/bootstrap.js";
 import { getMemberFilePath, writeMemberFile } from "../identity/memberFile.js";
 import { assertNotInUse, isQuarantined } from "../identity/quarantine.js";
+import { knownVersion } from "../node/peerMode.js";
 import { findNodeIds } from "../nodeDirectories.js";
 import type { Chunks, StateFormat, Successor } from "../stateFormat.js";
 import { DataError, type DataContext } from "./dataContext.js";
@@ -64,7 +65,8 @@ export interface NewCluster {
 /**
  * Writes the data directory of a new cluster's first node: a snapshot, the log and the member file. The directory must
  * be empty, and is unusable if this fails.
- * @throws DataError if the clock is too far in the future; SnapshotFormatError if the state is malformed; StorageError.
+ * @throws DataError if the clock is too far in the future; UnknownVersionError; SnapshotFormatError if the state is
+ *   malformed; StorageError.
  */
 export async function writeNewCluster(
   directory: string,
@@ -72,39 +74,58 @@ export async function writeNewCluster(
   environment: NewClusterEnvironment,
 ): Promise<NewCluster> {
   const { fs, storage } = environment;
-  const { format, state, entries = [] } = seed;
+  const { format, entries = [] } = seed;
   const key = MemberKey.generate();
-  // If the state includes its cluster ID, the copy calls `succeed` before it writes anything, which replaces `meta`.
   let meta = createMeta(seed, key, firstVersion);
   const succeed = (old: ClusterVersion, generation: number): ClusterVersion =>
     (meta = createMeta(seed, key, old, generation)).clusterVersion;
   const hardState = { term: entries.at(-1)?.term ?? meta.term, votedFor: -1 };
-  const persister = await WalPersister.open(directory, { ...storage, fs, nodeId: seed.nodeId });
+  const parts = copyState(seed, { ...environment, succeed });
+  // If the state records its cluster, this calls `succeed`, which replaces `meta` or rejects the state's version.
+  const first = await parts.next();
+  let persister: WalPersister | undefined;
   try {
+    persister = await WalPersister.open(directory, { ...storage, fs, nodeId: seed.nodeId });
     await save(persister, { hardState, entries: [] });
-    if (state !== null) {
-      const parts: Uint8Array[] = [];
-      const sink = format.copy((bytes) => parts.push(bytes), { ...environment, succeed });
-      let writer: SnapshotWriter | undefined;
-      for await (const chunk of state) {
-        sink.push(chunk);
-        if (parts.length === 0) continue;
-        const bytes = Buffer.concat(parts.splice(0));
-        writer ??= await persister.createSnapshot(meta, "local");
-        await writer.write(bytes);
-      }
-      sink.finish();
-      await writer!.commit();
+    if (!first.done) {
+      const writer = await persister.createSnapshot(meta, "local");
+      await writer.write(first.value);
+      for await (const part of parts) await writer.write(part);
+      await writer.commit();
       await persister.resetLog(meta);
     }
     if (entries.length > 0) await save(persister, { hardState, entries: entries.map(keepCommand) });
   } finally {
-    await persister.close();
+    await parts.return();
+    await persister?.close();
   }
   const { members } = meta;
   const { application } = format;
   await writeMemberFile(fs, getMemberFilePath(directory), { key, members, application });
   return { clusterId: members.clusterId!, revision: members.generation || undefined };
+}
+
+/** Yields the new cluster's state in parts, or nothing if the seed has no state. */
+async function* copyState(
+  { format, state }: ClusterSeed,
+  successor: Successor,
+): AsyncGenerator<Uint8Array, void> {
+  if (state === null) return;
+  const parts: Uint8Array[] = [];
+  const sink = format.copy((bytes) => parts.push(bytes), successor);
+  for await (const chunk of state) {
+    sink.push(chunk);
+    if (parts.length > 0) yield Buffer.concat(parts.splice(0));
+  }
+  sink.finish();
+}
+
+/** @throws UnknownVersionError if a node of this binary could not start from data of that version. */
+export function checkKnownVersion({ version }: ClusterVersion): void {
+  if (version <= knownVersion) return;
+  throw new UnknownVersionError(
+    `the data has cluster version ${version}, but this binary supports only up to ${knownVersion}`,
+  );
 }
 
 /** Describes a new cluster, for the operator. */
@@ -118,6 +139,7 @@ function createMeta(
   old: ClusterVersion,
   generation = 0,
 ): Required<SnapshotMeta> {
+  checkKnownVersion(old);
   // Index 0 means "no snapshot", and term 0 "never part of a cluster".
   const [index, term] = [state === null ? 0 : Math.max(last.index, 1), Math.max(last.term, 1)];
   const roles = listed.map(({ id, addresses }) =>
