@@ -22,10 +22,13 @@ ID, the extent of the history and a health summary. For a custom state machine,
 it prints the name and the size of the last snapshot instead of the store's
 figures.
 
-A version of "1 of 2" means that the node supports cluster version 2 and is
-waiting for the other nodes to be upgraded. "tls" shows the days until the
-node's certificate and its CA certificate expire, "secret" if it uses a shared
-secret instead, and "plain" if it accepts connections without TLS.
+A version of "2 of 3" is healthy: the node supports cluster version 3, but the
+cluster stays at 2, and can be rolled back, until the first append to a feed
+(see "npx mprpc-raft docs upgrading").
+
+"tls" shows the days until the node's certificate and its CA certificate expire,
+"secret" if it uses a shared secret instead, and "plain" if it accepts
+connections without TLS.
 "-" marks a value that the node did not report.
 Run "npx mprpc-raft doctor" for a detailed diagnosis.`;
 
