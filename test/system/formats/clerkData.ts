@@ -1,11 +1,11 @@
-/** One example of everything that recipes, locks and adapters store. See README.md. */
+/** One example of everything that recipes, feeds, locks and adapters store. See README.md. */
 
 import { promisify } from "node:util";
 import type { SessionData } from "express-session";
 import { RateLimitStore } from "../../../clerk/adapters/expressRateLimit.js";
 import { ClerkStore } from "../../../clerk/adapters/expressSession.js";
 import { KeyvClerk } from "../../../clerk/adapters/keyv.js";
-import type { Clerk, Clock } from "../../../clerk/index.js";
+import { Feed, type Clerk, type Clock } from "../../../clerk/index.js";
 import { cron, listSchedules, Queue, UnrecoverableError } from "../../../clerk/recipes/index.js";
 import { eventually } from "../../support/eventually.js";
 import { ManualClock } from "../../support/manualClock.js";
@@ -51,6 +51,7 @@ export async function writeClerkData(connect: (clock: Clock) => Clerk): Promise<
   await writeJobs(new Queue(clerk.namespace("app/"), "mail"));
   await writeControls(new Queue(clerk.namespace("tenant/"), "hooks"));
 
+  await new Feed(clerk.namespace("app/"), "events").append({ user: "Ada" });
   await clerk.namespace("app/").lock(lockName, leased);
   await clerk.lock("semaphore", { ...leased, permits: 2 });
   await clerk.election("primary").campaign("Ada", leased);

@@ -47,6 +47,8 @@ export interface Expected {
   readonly sessionRevisions: Readonly<Record<string, number>>;
   readonly cppMode: Readonly<Record<string, string>>;
   readonly embedded: readonly object[];
+  /** Since 0.5.0. */
+  readonly upgraded?: readonly object[];
   readonly journal: readonly string[];
   readonly journalBackup: readonly string[];
 }

@@ -15,6 +15,18 @@ const acceptedFields: Record<number, Record<string, string>> = {
     COMPACT: "number",
     TXN: "txn",
   },
+  3: {
+    PUT: "key value lease ttl_ms keep_value keep_lease previous must_exist",
+    APPEND: "key value",
+    DELETE: "key end previous",
+    ADD: "key ttl_ms number",
+    READ: "read",
+    GRANT: "lease ttl_ms",
+    REVOKE: "lease must_exist",
+    COMPACT: "number",
+    TXN: "txn",
+    PUT_NEXT: "key value ttl_ms",
+  },
 };
 
 const advice = `An older member would apply this operation without the new field, so the replicas would diverge.

@@ -4,7 +4,7 @@ import { cpSync, existsSync, mkdtempSync, readdirSync, rmSync, writeFileSync } f
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
-import { Clerk } from "../../../clerk/index.js";
+import { Clerk, Feed } from "../../../clerk/index.js";
 import { command as backup } from "../../../cli/backup.js";
 import { command as data } from "../../../cli/data.js";
 import { command as gen } from "../../../cli/gen.js";
@@ -41,6 +41,7 @@ import {
   Journal,
   listKeys,
   listMembers,
+  loadDirectory,
   noElections,
   patient,
   readClusterSettings,
@@ -84,6 +85,11 @@ async function writeRound(cluster: InProcessCluster, clerk: Clerk, round: string
   await keys.put("expired", "at once", { ttlMs: 1 });
   await eventually("the expiry", async () => (await keys.get("expired")) === undefined);
   await keys.lock("lock", { ttlMs: 20 * dayMs });
+  const feed = new Feed<string>(keys, "feed");
+  await feed.append("trimmed");
+  await feed.append("expiring", { ttlMs: centuryMs });
+  await feed.appendIn(keys.transaction(), "in a transaction").commit();
+  await feed.trim({ through: 1 });
 
   const [lease, revoked] = [key("lease"), key("revoked")];
   await store.txn({
@@ -281,6 +287,25 @@ async function writeEmbedded() {
   return { embedded };
 }
 
+/** Continues a store of the last release before feeds, and uses none, so that it stays at cluster version 2. */
+async function writeUpgraded() {
+  const dataDir = loadDirectory("0.4.0", "embedded", createDirectory());
+  const cluster = await InProcessCluster.start(1, smallFiles, {
+    dataDir,
+    ports: ports.slice(0, 1),
+  });
+  const clerk = cluster.clerk(patient);
+  await clerk.deleteRange({ prefix: "large/" });
+  await clerk.transaction().put("upgraded", "yes").add("counter", 1).commit();
+  const upgraded = await listKeys(clerk);
+  const env = { KV_NODES: cluster.nodesFile };
+  await outputOf(runInTerminal(backup, [path.join(output, "upgraded.backup")], { env }));
+  await clerk.close();
+  await cluster.stop(0);
+  save(path.join(dataDir, "node0"), "upgraded/node0");
+  return { upgraded };
+}
+
 async function writeReplica() {
   const dataDir = createDirectory();
   const stateMachine = new Journal();
@@ -321,6 +346,7 @@ async function writeClientCapture(): Promise<void> {
   await listKeys(clerk);
   await clerk.count();
   await clerk.delete("counter");
+  await new Feed(clerk, "feed").append("one");
   await clerk.setRetention({ maxAgeMs: dayMs });
 
   const channel = new MprpcChannel(address);
@@ -361,6 +387,7 @@ const expected: Expected = {
   ...(await writeCluster()),
   ...(await writeCppMode()),
   ...(await writeEmbedded()),
+  ...(await writeUpgraded()),
   ...(await writeReplica()),
 };
 await writeClientCapture();
