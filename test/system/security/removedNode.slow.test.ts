@@ -3,6 +3,7 @@
 import { describe, expect, test } from "vitest";
 import type { MemberState } from "../../../cluster/identity/memberFile.js";
 import { quarantine, readMemberState } from "../../../cluster/identity/quarantine.js";
+import { knownVersion } from "../../../cluster/node/peerMode.js";
 import { Tokens } from "../../../kvserver/api/etcd/authTokens.js";
 import { KVDescriptor } from "../../../kvserver/api/etcd/gen/services.js";
 import { UserPrincipal } from "../../../kvserver/state/users/clients.js";
@@ -20,7 +21,12 @@ import { closeAfterTest, createProcesses, startProcesses } from "../../support/f
 import { freePorts } from "../../support/freePorts.js";
 import type { ProcessCluster } from "../../support/processCluster.js";
 
-const raft = { clusterVersion: 2, knownVersion: 2, setSupportedVersion() {}, nodeConnected() {} };
+const raft = {
+  clusterVersion: knownVersion,
+  knownVersion,
+  setSupportedVersion() {},
+  nodeConnected() {},
+};
 
 /** Kills node 2 and removes it. Returns what is on its disk once nodes 0 and 1 have committed the removal. */
 async function removeNode2(cluster: ProcessCluster): Promise<MemberState> {
