@@ -92,12 +92,30 @@ export function applyTransaction(
     if (read !== null && read.revision >= revision) return Outcome.futureRevision;
     if (read !== null)
       return resultOfRead(read, read.revision === 0 ? after : context.stateAt(read.revision));
+    if (kind === OperationKind.putNext) return putNext(operation);
     const items = findItems(after, operation);
     const { size } = after;
     const rejection = write(operation, after, revision);
     isChanged ||= size !== after.size || findItems(after, operation)[0] !== items[0];
     const count = kind === OperationKind.delete ? items.length : 0;
     return rejection ?? { ...noResult, items: previous ? items : [], count };
+  }
+
+  function putNext(operation: KvOperation): ExpectedResult | Outcome {
+    const counter = toLatin1(operation.key);
+    const count = toInteger(after.get(counter)) + 1;
+    if (!Number.isSafeInteger(count) || count < 1) return Outcome.notANumber;
+    const key = Buffer.from(`${counter}${String(count).padStart(16, "0")}#`, "latin1");
+    const later = { key, end: Buffer.from(`${counter}:`, "latin1") };
+    // Later keys count only if the transaction has found some, and has left some.
+    const isOutOfOrder = [before, after].every((state) => findItems(state, later).length > 0);
+    if (isOutOfOrder || after.has(toLatin1(key))) return Outcome.notANumber;
+    const entry = { ...operation, kind: OperationKind.put, key };
+    for (const step of [{ ...operation, kind: OperationKind.add, number: 1 }, entry]) {
+      const result = context.findRejection?.(step) ?? run(step);
+      if (typeof result === "number") return result;
+    }
+    return { ...noResult, count };
   }
 }
 
@@ -124,7 +142,8 @@ const orders: Record<SortBy, (a: Item, b: Item) => number> = {
 };
 
 function hasResult({ read, txn, kind, previous }: KvOperation): boolean {
-  return read !== null || txn !== null || kind === OperationKind.delete || previous;
+  const hasCount = kind === OperationKind.delete || kind === OperationKind.putNext;
+  return read !== null || txn !== null || hasCount || previous;
 }
 
 // --- comparing
