@@ -36,8 +36,8 @@ export const versionMutants: readonly Mutant[] = [
       "a new leader trusts what a member reported in an earlier term, although it may be down",
     layer,
     file: leader,
-    from: "if (ackedSentAt <= activeSince) return null;",
-    to: "",
+    from: "if (!hasResponded && lastAckAt > activeSince) return null;",
+    to: "if (!hasResponded && lastAckAt > activeSince) continue;",
   },
   {
     name: "new version sent to an old binary",

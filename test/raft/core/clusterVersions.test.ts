@@ -157,6 +157,18 @@ describe("requireVersion", () => {
     expect(getNewest(node)).toBe(3);
   });
 
+  test("names a member whose responses are all late, instead of waiting for it", () => {
+    const node = upgradedNode().electAndSync();
+    node.elapse(heartbeatMs);
+    const late = node.appends().filter(({ to }) => to === 2);
+    for (let halves = 0; halves < 3; halves++) {
+      node.elapse(maxElectionTimeoutMs / 2);
+      node.sync([1]);
+    }
+    for (const append of late) node.acknowledge(append);
+    expect(node.core.requireVersion(3)).toMatch("node 2 is unreachable or too slow");
+  });
+
   test("waits until a new leader has heard from every member", () => {
     const node = upgradedNode().elect();
     node.sync([1]);
