@@ -3,7 +3,7 @@ import { toLatin1 } from "../../lib/bytes.js";
 import { LinkedList, type Link } from "../../lib/linkedList.js";
 import type { Range } from "../../proto/keyValue.js";
 import type { Init } from "../../proto/keyValueCodecs.js";
-import { isEmpty, toSpan, type Span } from "../transact/spans.js";
+import { isEmpty, toSpan, type Span } from "../../proto/spans.js";
 
 /** The keys of a call. */
 export class KeySet {

@@ -1,9 +1,9 @@
 /** Key ranges in a form without special cases: half-open, and as Latin-1 text, which sorts like its bytes. */
 
-import { findFirst } from "../../lib/binarySearch.js";
-import { equalBytes, noBytes, toLatin1 } from "../../lib/bytes.js";
-import { endOfKeys, type Range } from "../../proto/keyValue.js";
-import type { Init } from "../../proto/keyValueCodecs.js";
+import { findFirst } from "../lib/binarySearch.js";
+import { equalBytes, noBytes, toLatin1 } from "../lib/bytes.js";
+import { endOfKeys, type Range } from "./keyValue.js";
+import type { Init } from "./keyValueCodecs.js";
 
 export interface Span {
   readonly from: string;
