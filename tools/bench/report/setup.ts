@@ -14,6 +14,7 @@ export const sections = [
   "failover",
   "recipes",
   "feeds",
+  "followers",
   "scaling",
   "startup",
   "aged",
@@ -65,7 +66,9 @@ function readVersions(selected: readonly Section[]): Record<string, string> {
   if (
     selected.some(
       (section) =>
-        !["single", "rpc", "recipes", "feeds", "scaling", "aged", "pages"].includes(section),
+        !["single", "rpc", "recipes", "feeds", "followers", "scaling", "aged", "pages"].includes(
+          section,
+        ),
     )
   ) {
     const etcd = /Version: (\S+)/.exec(readOutput("etcd", "--version", getEtcd))![1]!;
