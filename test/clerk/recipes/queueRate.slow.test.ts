@@ -2,12 +2,7 @@
 
 import { expect, test } from "vitest";
 import { Queue, type RateLimit } from "../../../clerk/recipes/index.js";
-import { sameMembers } from "../../sim/memberChanges.js";
-import { reliableNetwork } from "../../sim/network.js";
-import { AppProcess, disposeAll, virtualizeHost } from "../../sim/recipes/appProcess.js";
-import { Servers, type ServerCluster } from "../../sim/servers/servers.js";
-import { healthyDisk, plainClients } from "../../sim/servers/serverTuning.js";
-import { SimCluster } from "../../sim/simCluster.js";
+import { runScenario } from "../../sim/recipes/scenario.js";
 
 interface Load extends RateLimit {
   readonly workers: number;
@@ -23,73 +18,15 @@ async function drainBacklog({ max, windowMs, workers, concurrency, roundTripMs }
   const startsMs: number[] = [];
   const windows = Math.max(minWindows, minDurationMs / windowMs);
   const jobs = (windows + 1) * max;
-
-  class LimitedQueue extends Servers {
-    override readonly maxEvents = 1_000_000;
-    readonly #cluster: ServerCluster;
-    readonly #apps: AppProcess[];
-    #restoreHost = (): void => {};
-
-    constructor(cluster: ServerCluster) {
-      super(cluster);
-      this.#cluster = cluster;
-      this.#apps = this.clientEndpoints.map(
-        (endpoint) => new AppProcess(`app${endpoint}`, cluster, endpoint, cluster.prng.fork()),
-      );
-    }
-
-    override setUp(): void {
-      super.setUp();
-      this.#restoreHost = virtualizeHost(this.#cluster, this.#cluster.prng.fork());
-    }
-
-    override async tearDown(): Promise<void> {
-      await disposeAll(this.#cluster, this.#apps);
-      await super.tearDown();
-      this.#restoreHost();
-    }
-
-    override startLoad(): void {
-      const producer = this.#apps[0]!;
-      producer.spawn(async () => {
-        const queue = new Queue(producer.clerk, "q");
-        await Promise.all(Array.from({ length: jobs }, () => queue.enqueue("")));
-        const handle = () => void startsMs.push(this.#cluster.clock.now);
-        const options = { limit: { max, windowMs }, concurrency };
-        for (const app of this.#apps)
-          app.run(() => new Queue(app.clerk, "q").work(handle, options));
-      });
-    }
-
-    override stopLoad(): void {}
-
-    override async checkRecovery(): Promise<void> {
-      await this.#cluster.runUntilOrFail(
-        "the queue is stuck",
-        10 * windows * windowMs,
-        () => startsMs.length === jobs,
-      );
-    }
-  }
-
-  await new SimCluster(LimitedQueue, 1, {
-    nodes: 1,
-    oldVersionNodes: 0,
-    runMs: 3_000,
-    raft: { heartbeatMs: 100, minElectionTimeoutMs: 400, maxElectionTimeoutMs: 800 },
-    kv: { commandCodec: "compact" },
-    users: false,
-    links: null,
-    steady: null,
-    members: sameMembers,
-    newNodesVote: true,
-    disk: healthyDisk,
-    maxClockDrift: 0,
-    maxTickMs: 0.2,
-    network: { ...reliableNetwork, minDelayMs: 0.47 * roundTripMs, maxDelayMs: 0.53 * roundTripMs },
-    faults: { maxIntervalMs: Infinity, maxDurationMs: 0, minStableMs: 0, kinds: [] },
-    client: { ...plainClients, clients: workers },
-  }).run();
+  await runScenario({ apps: workers, roundTripMs }, async ({ clock }, apps) => {
+    const producer = apps[0]!;
+    const queue = new Queue(producer.clerk, "q");
+    await Promise.all(Array.from({ length: jobs }, () => queue.enqueue("")));
+    const handle = () => void startsMs.push(clock.now);
+    const options = { limit: { max, windowMs }, concurrency };
+    for (const app of apps) app.run(() => new Queue(app.clerk, "q").work(handle, options));
+    while (startsMs.length < jobs) await producer.sleep(windowMs);
+  });
   return startsMs;
 }
 
