@@ -9,8 +9,13 @@ export function isObject(value: unknown): value is Fields {
   return typeof value === "object" && value !== null;
 }
 
-export function copyJson(value: unknown): unknown {
-  return JSON.parse(JSON.stringify(value));
+/** Visits an array's items by number, because `Object.keys` would turn each index into a string, which is slow. */
+export function forEachField(
+  json: Fields,
+  visit: (field: unknown, name: string | number) => void,
+): void {
+  if (Array.isArray(json)) for (let at = 0; at < json.length; at++) visit(json[at], at);
+  else for (const name of Object.keys(json)) visit(json[name], name);
 }
 
 /** Returns the objects in `json`, at any depth, without the arrays. */

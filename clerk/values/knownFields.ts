@@ -1,6 +1,7 @@
 /** Asks a schema which fields it knows. Standard Schema has no reflection, so this parses altered copies of a value. */
 
-import { copyJson, type Path, setAt } from "./jsonTree.js";
+import { type Path, setAt } from "./jsonTree.js";
+import { copyJson } from "./plainJson.js";
 
 /** Runs the schema, and never throws. Returns its result in JSON form, or else the paths of its issues. */
 export type Probe = (input: unknown) => { readonly value?: unknown; readonly issues?: Path[] };

@@ -3,18 +3,18 @@
  * where the schema can't have moved them. Both values are in JSON form.
  */
 
-import { isDeepStrictEqual } from "node:util";
 import {
-  copyJson,
   deleteAt,
   type Field,
   type Fields,
+  forEachField,
   getAt,
   isObject,
   type Path,
   setAt,
 } from "./jsonTree.js";
 import { classifyFields, type Probe } from "./knownFields.js";
+import { copyJson, equalsJson } from "./plainJson.js";
 
 /** What the input and the output have at `path`. */
 export interface Pair<Value = Fields> {
@@ -46,13 +46,14 @@ export function pairObjects(
   const suspects = missing.filter((path) => !unknown.has(path));
   const without = copyJson(input);
   for (const path of suspects) deleteAt(without, path);
-  if (isDeepStrictEqual(probe(without).value, output)) return pairing;
+  if (equalsJson(probe(without).value, output)) return pairing;
   const holders = suspects.map((path) => getAt(output, path.slice(0, -1)));
   return pairByPlace(input, output, new Set([...reordered, ...holders]));
 }
 
 export function listStripped({ input, output }: Pair): Field[] {
-  return Object.entries(input).filter(([name]) => !Object.hasOwn(output, name));
+  const names = Object.keys(input).filter((name) => !Object.hasOwn(output, name));
+  return names.map((name) => [name, input[name]]);
 }
 
 /** @param moved the arrays and objects of `output` whose contents can't be paired. */
@@ -65,9 +66,10 @@ export function pairByPlace(input: unknown, output: unknown, moved: ReadonlySet<
       return;
     }
     if (!Array.isArray(from)) pairing.paired.push({ input: from, output: to, path });
-    for (const name of Object.keys(from))
-      if (isObject(from[name]) && Object.hasOwn(to, name))
-        visit(from[name], to[name], [...path, name]);
+    forEachField(from, (field, name) => {
+      if (isObject(field) && Object.hasOwn(to, name))
+        visit(field, to[name], [...path, String(name)]);
+    });
   };
   visit(input, output, []);
   return pairing;
@@ -99,9 +101,12 @@ function findChangedArrays(input: unknown, output: unknown): Set<unknown[]> {
   const isUnchanged = (from: unknown, to: unknown): boolean => {
     if (!isObject(to)) return from === to;
     const source = hasShapeOf(to, from) ? from : undefined;
+    let isSame = source !== undefined;
     // Visit every field, because each may hold a changed array.
-    const fields = Object.keys(to).map((name) => isUnchanged(source?.[name], to[name]));
-    if (source && fields.every(Boolean)) return true;
+    forEachField(to, (field, name) => {
+      if (!isUnchanged(source?.[name], field)) isSame = false;
+    });
+    if (isSame) return true;
     if (Array.isArray(to) && to.flat(Infinity).some(isObject)) changed.add(to);
     return false;
   };

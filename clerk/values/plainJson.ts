@@ -3,10 +3,21 @@
  * takes a fraction of the time of either.
  */
 
+import { isDeepStrictEqual } from "node:util";
 import { type Fields, isObject } from "./jsonTree.js";
 
 /** Also ends the walk of a cycle. */
 const maxDepth = 64;
+
+/** Returns the JSON form of any value. */
+export function copyJson(value: unknown): unknown {
+  return copyPlainJson(value) ?? JSON.parse(JSON.stringify(value));
+}
+
+/** Compares two values in JSON form, and ignores the order of their fields. */
+export function equalsJson(a: unknown, b: unknown): boolean {
+  return equalsPlainJson(a, b) || isDeepStrictEqual(a, b);
+}
 
 /** Returns what parsing the JSON of `value` would, or undefined if `value` is not plain JSON or is deeply nested. */
 export function copyPlainJson(value: unknown, depth = 0): unknown {
@@ -33,7 +44,7 @@ export function copyPlainJson(value: unknown, depth = 0): unknown {
   return fields;
 }
 
-/** Whether `value` is plain JSON with the same text as `plain`, which `copyPlainJson` has accepted. */
+/** Whether `value` is plain JSON with the same text as `plain`, which is in JSON form or has passed `copyPlainJson`. */
 export function equalsPlainJson(value: unknown, plain: unknown): boolean {
   if (!isObject(plain)) return value === plain;
   if (!isPlainContainer(value)) return false;

@@ -84,6 +84,41 @@ test.each<[string, Step]>([
     expect(write(seed, null), `seed ${seed}`).toEqual(write(seed, undefined));
 });
 
+test.each<[string, Step]>([
+  ["drops a field", ifRecord((it) => ({ ...it, a: undefined }))],
+  ["strips a field", ifRecord((it) => Object.fromEntries(listKnown(it)))],
+  ["strips and reverses fields", ifRecord((it) => Object.fromEntries(listKnown(it).toReversed()))],
+  [
+    "strips a field and reverses items",
+    (it) =>
+      Array.isArray(it)
+        ? it.toReversed()
+        : ifRecord((record) => Object.fromEntries(listKnown(record)))(it),
+  ],
+])("an edit through a schema that %s has the same outcome on each path", (_, step) => {
+  const edit = (seed: number, last: unknown): unknown => {
+    const codec = json(toSchema((input) => [mapParts((input as unknown[])[0], step), last]));
+    const stored = Buffer.from(JSON.stringify([{ a: 1, b: createValue(new Prng(seed)) }, "x"]));
+    return attempt(() => new JsonEdit().run(() => codec.encode(codec.decode(stored))));
+  };
+  // Both have the same JSON form, but `toJSON` rules out the shortcuts.
+  for (const seed of seeds)
+    expect(edit(seed, "x"), `seed ${seed}`).toEqual(edit(seed, { toJSON: () => "x" }));
+});
+
+function listKnown(record: object): [string, unknown][] {
+  return Object.entries(record).filter(([name]) => name !== "a");
+}
+
+test("an edit keeps an unknown field that changes only the order of the schema's result", () => {
+  const schema = toSchema((input) => {
+    const { a, b, extra } = input as Record<string, unknown>;
+    return extra === undefined ? { a, b } : { b, a };
+  });
+  const [codec, stored] = [json(schema), '{"a":1,"b":2,"extra":3}'];
+  expect(new JsonEdit().run(() => codec.encode(codec.decode(Buffer.from(stored))))).toBe(stored);
+});
+
 const errorWith = (text: string): unknown => expect.stringContaining(text);
 
 test("a schema gets the JSON form, with the original in place of each null", () => {
