@@ -4,6 +4,11 @@ import { rethrow } from "./clerkError.js";
 export interface ItemSource<Item> {
   /** Returns the next batch, or null at the end. Never called concurrently or after an error. */
   next(): Promise<readonly Item[] | null>;
+  /**
+   * Returns the next item if that needs no waiting. It spares a source that can't hand out items in advance a batch for
+   * each. Never called while `next` is pending, and must not throw.
+   */
+  takeReady?(): Item | undefined;
   /** Called when the consumer stops iterating. A pending `next` must settle promptly. */
   end(): void;
   /** Called by `toArray`. All remaining batches form one result, so they share a deadline and a revision. */
@@ -30,10 +35,11 @@ export class ItemStream<Item> implements AsyncIterableIterator<Item, undefined> 
 
   /** Resolves to the next item, fetching a batch if necessary. Rejects with a `ClerkError` if that fails. */
   next(): Promise<IteratorResult<Item, undefined>> {
-    if (this.#filling === null && this.#taken < this.#items.length) {
+    if (this.#filling !== null || this.#ended) return this.#nextLater();
+    if (this.#taken < this.#items.length)
       return Promise.resolve({ value: this.#items[this.#taken++]!, done: false });
-    }
-    return this.#nextLater();
+    const value = this.#source.takeReady?.();
+    return value === undefined ? this.#nextLater() : Promise.resolve({ value, done: false });
   }
 
   /** Ends the stream and cancels its requests. `for await` calls this when the loop exits early. */

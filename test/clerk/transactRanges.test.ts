@@ -242,3 +242,54 @@ test("a list can't be started after the function has returned", async () => {
   const list = await app.transact((tx) => tx.list());
   await expect(list.toArray()).rejects.toThrow("the transaction has ended");
 });
+
+test("a loop can't go on after the function has returned, although its entries have arrived", async () => {
+  await app.transaction().put("a", "").put("b", "").commit();
+  const { entries } = await app.transact(async (tx) => {
+    const started = tx.list();
+    await started.next();
+    return { entries: started };
+  });
+  await expect(entries.next()).rejects.toThrow("the transaction has ended");
+});
+
+test("a loop that has been left yields no further entry", async () => {
+  await app.transaction().put("a", "").put("b", "").commit();
+  await app.transact(async (tx) => {
+    const entries = tx.list();
+    await take(entries, 1);
+    expect(await entries.next()).toEqual({ value: undefined, done: true });
+  });
+});
+
+test.each([
+  [{}, ["a", "b", "bb", "c", "e"]],
+  [{ limit: 2 }, ["a", "b"]],
+  [{ reverse: true, limit: 4 }, ["e", "c", "bb", "b"]],
+])("a loop with %o merges the writes, also if its steps overlap", async (settings, expected) => {
+  for (const key of ["a", "b", "c", "d", "e"]) await app.put(key, "");
+  await app.transact(async (tx) => {
+    tx.put("bb", "").delete("d");
+    const keys: string[] = [];
+    for await (const { key } of tx.list(undefined, settings)) keys.push(key);
+    expect(keys).toEqual(expected);
+    const entries = tx.list(undefined, settings);
+    await entries.next();
+    const steps = await Promise.all(expected.map(() => entries.next()));
+    expect(steps.map(({ value }) => value?.key)).toEqual([...expected.slice(1), undefined]);
+  });
+});
+
+test("a stray read is noticed after a loop's step, while another read is in progress", async () => {
+  await app.transaction().put("a", "").put("b", "").commit();
+  const result = app.transact(async (tx) => {
+    const entries = tx.list();
+    await entries.next();
+    const other = tx.get("other");
+    await new Promise((resolve) => setImmediate(resolve));
+    await entries.next();
+    tx.put("stray", `${await app.get("stray")}`);
+    await other;
+  });
+  await expect(result).rejects.toThrow("after reading it through the Clerk");
+});
