@@ -5,34 +5,47 @@
 export function toFrozenCopy<Value>(root: Value): Value {
   const copies = new Map<object, object>();
 
-  /** A new copy is still empty. */
+  /** A new copy is not filled yet. */
   function getCopy(value: unknown): unknown {
     if (typeof value !== "object" || value === null) return value;
-    if (!copies.has(value)) {
-      const prototype = Object.getPrototypeOf(value) as object | null;
-      if (Array.isArray(value) && prototype === Array.prototype) copies.set(value, []);
-      else if (prototype === Object.prototype || prototype === null)
-        copies.set(value, Object.create(prototype) as object);
-    }
-    return copies.get(value) ?? value;
+    let copy = copies.get(value);
+    if (copy !== undefined) return copy;
+    copy = startCopy(value);
+    if (copy === undefined) return value;
+    copies.set(value, copy);
+    return copy;
+  }
+
+  function copyProperty(original: object, copy: object, name: PropertyKey): void {
+    const property = Object.getOwnPropertyDescriptor(original, name)!;
+    if ("value" in property) property.value = getCopy(property.value);
+    // An assignment is much faster, but would turn a getter into a constant, and `__proto__` into the prototype.
+    const isOrdinary = "value" in property && property.enumerable && !(name in copy);
+    if (isOrdinary) (copy as Record<PropertyKey, unknown>)[name] = property.value;
+    else Object.defineProperty(copy, name, property);
   }
 
   const result = getCopy(root) as Value;
   // The loop also visits the entries that it adds, so no depth can overflow the stack.
   for (const [original, copy] of copies) {
-    if (Array.isArray(copy)) for (const item of original as unknown[]) copy.push(getCopy(item));
-    else
-      for (const name of Reflect.ownKeys(original)) {
-        const property = Object.getOwnPropertyDescriptor(original, name)!;
-        if ("value" in property) property.value = getCopy(property.value);
-        // An assignment is much faster, but would turn a getter into a constant, and `__proto__` into the prototype.
-        const isOrdinary = "value" in property && property.enumerable && !(name in copy);
-        if (isOrdinary) (copy as Record<PropertyKey, unknown>)[name] = property.value;
-        else Object.defineProperty(copy, name, property);
-      }
+    if (Array.isArray(copy)) for (let at = 0; at < copy.length; at++) copy[at] = getCopy(copy[at]);
+    else {
+      // These two calls are faster than one of `Reflect.ownKeys`.
+      for (const name of Object.getOwnPropertyNames(original)) copyProperty(original, copy, name);
+      for (const name of Object.getOwnPropertySymbols(original)) copyProperty(original, copy, name);
+    }
     Object.freeze(copy);
   }
   return result;
+}
+
+/** Returns an empty object, or an array with the same items, or undefined if `value` is not plain. */
+function startCopy(value: object): object | undefined {
+  const prototype = Object.getPrototypeOf(value) as object | null;
+  if (prototype === Object.prototype) return {};
+  if (prototype === null) return Object.create(null) as object;
+  // An array that grows by `push` reserves room for at least 16 more items.
+  return Array.isArray(value) && prototype === Array.prototype ? [...value] : undefined;
 }
 
 /** Freezes a result of `JSON.parse` in place, at any depth. It has no cycles, getters or instances to look out for. */

@@ -206,3 +206,18 @@ test("a frozen value keeps its shape at any depth, and shares other objects", as
   while (innermost.length > 0) innermost = innermost[0] as unknown[];
   expect(Object.isFrozen(innermost)).toBe(true);
 });
+
+test("a frozen value keeps its symbols and hidden properties, and an object that it holds twice", async () => {
+  const clerk = (await startCluster()).clerk();
+  const [tag, address] = [Symbol("tag"), { city: "Łódź" }];
+  const original = { billing: address, shipping: [address], [tag]: [1] };
+  Object.defineProperty(original, "hidden", { value: 1 });
+  await clerk.put("a", "");
+  const map = await liveMap(clerk.withCodec({ encode: () => "", decode: () => original }));
+  const value = map.get("a")!;
+  expect(value.shipping[0]).toBe(value.billing);
+  expect([value[tag], Reflect.get(value, "hidden")]).toEqual([[1], 1]);
+  expect(Object.keys(value)).toEqual(["billing", "shipping"]);
+  const arrays = [value[tag], value.shipping, original.shipping];
+  expect(arrays.map(Object.isFrozen)).toEqual([true, true, false]);
+});
