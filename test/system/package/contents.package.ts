@@ -68,7 +68,7 @@ test("the package has no script that npm would run or warn about at installation
 
 test("the package has the licenses of the code that it bundles", () => {
   const licenses = read("dist/licenses.txt");
-  for (const name of ["long", "preact", "prom-client", "protobufjs"])
+  for (const name of ["@prometheus-io/client", "long", "preact", "protobufjs"])
     expect(licenses).toMatch(new RegExp(`^${name} \\d+\\.\\d+\\.\\d+$`, "m"));
 });
 
