@@ -1,7 +1,6 @@
 /** The calls that race with the workers and with each other: `cancel`, `promote` and `pause`. */
 
 import { toHex } from "../../../lib/bytes.js";
-import { performance } from "../../../lib/timers.js";
 import type { CallOptions, Clock, KeyValue } from "../../index.js";
 import { tryCleanup } from "../task.js";
 import {
@@ -112,17 +111,4 @@ export async function pauseQueue(
 /** A condition can't test a TTL, so the value stands for it. A longer pause sorts first, and "" before all of them. */
 function rankPause(ttlMs: number): string {
   return `r${String(Number.MAX_SAFE_INTEGER - ttlMs).padStart(16, "0")}`;
-}
-
-/** Returns options with which several requests share `timeoutMs`. Without one, each has the Clerk's timeout. */
-export function shareTimeout({ signal, timeoutMs }: CallOptions): CallOptions {
-  // The first request rejects a value that is not a number.
-  if (typeof timeoutMs !== "number") return { signal, timeoutMs };
-  const deadlineMs = performance.now() + timeoutMs;
-  return {
-    signal,
-    get timeoutMs() {
-      return deadlineMs - performance.now();
-    },
-  };
 }

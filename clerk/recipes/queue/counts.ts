@@ -4,7 +4,6 @@ import { getErrorCode } from "../../../lib/errors.js";
 import { performance, sleep } from "../../../lib/timers.js";
 import { ClerkError } from "../../clerkError.js";
 import type { CallOptions, Clock, KeyRange } from "../../index.js";
-import { shareTimeout } from "./controls.js";
 import { getDelayedRanges, pauseKey, prefixes, type QueueStore } from "./keys.js";
 
 /** The number of jobs in each state, at one revision. */
@@ -86,7 +85,10 @@ export async function waitUntilIdle(
   name: string,
   options: IdleOptions,
 ): Promise<QueueCounts> {
-  const limits = shareTimeout(options);
+  // Without a timeout, the wait has no end, but each request has the Clerk's.
+  const { signal, timeoutMs } = options;
+  const limits: CallOptions =
+    timeoutMs === undefined ? { signal } : store.withSharedDeadline(options);
   const startMs = performance.now();
   for (let latest: QueueCounts | undefined; ;) {
     const { counts, isExact } = await countJobs(store, clock, limits).catch((error: unknown) => {
