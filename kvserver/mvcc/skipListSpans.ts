@@ -61,6 +61,11 @@ export class SkipListSpans {
     this.#pages = this.#rows.pages;
   }
 
+  /** For the tests that check the structure. @internal */
+  get parts(): { rows: RowPages } {
+    return { rows: this.#rows };
+  }
+
   /** Total allocated memory, in bytes. */
   get memoryBytes(): number {
     return this.#rows.memoryBytes;
