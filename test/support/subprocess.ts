@@ -1,4 +1,5 @@
 import { execFile, spawn, type ChildProcess, type SpawnOptions } from "node:child_process";
+import { once } from "node:events";
 import { promisify } from "node:util";
 import { closeLater } from "./cleanup.js";
 import { eventually } from "./eventually.js";
@@ -18,7 +19,12 @@ export class Subprocess {
     this.child.stdout!.setEncoding("utf8").on("data", (text: string) => (this.out += text));
     this.child.stderr!.setEncoding("utf8").on("data", (text: string) => (this.err += text));
     this.exitCode = new Promise((resolve) => this.child.once("close", resolve));
-    closeLater(() => this.child.kill("SIGKILL"));
+    closeLater(() => this.#kill());
+  }
+
+  /** Waits for the exit, so that the process no longer writes to the test's directory when that is deleted. */
+  async #kill(): Promise<void> {
+    if (this.child.kill("SIGKILL")) await once(this.child, "exit");
   }
 
   prints(text: string): Promise<true> {
