@@ -171,7 +171,10 @@ const suites: Readonly<Record<Layer, Readonly<Record<SuiteName, readonly string[
   clerk: { ...servers, rules: ["test/clerk/"] },
   batch: {
     seeds: ["test/sim/servers/order.slow.test.ts"],
-    scenarios: ["test/clerk/calls/overload.slow.test.ts", "test/clerk/rejections.slow.test.ts"],
+    scenarios: [
+      "test/clerk/calls/overload.slow.test.ts",
+      "test/clerk/calls/rejections.slow.test.ts",
+    ],
     rules: [
       "test/clerk/calls/batches.test.ts",
       "test/clerk/calls/ownWrites.test.ts",

@@ -3,7 +3,7 @@ import { expect, test } from "vitest";
 import { raftRpc_Stub, raftRpcDescriptor } from "../../../proto/index.js";
 import { NodeHandshake } from "../../../raft/handshake/nodeHandshake.js";
 import type { RpcService } from "../../../rpc/index.js";
-import { SlowLink } from "../../clerk/slowLink.js";
+import { SlowLink } from "../../clerk/calls/slowLink.js";
 import { openChannel, rawServer, serve } from "../../rpc/support.js";
 import { closeAfterTest } from "../../support/fixtures.js";
 

@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { Bookings } from "../../clerk/bookings.js";
+import { Bookings } from "../../clerk/transact/bookings.js";
 import { getSampleSize } from "../../support/thorough.js";
 import { sameMembers } from "../memberChanges.js";
 import { reliableNetwork } from "../network.js";
