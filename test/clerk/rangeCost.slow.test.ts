@@ -1,13 +1,13 @@
 /** Each range of a transaction is charged for the transaction's earlier writes. */
 
 import { expect, onTestFinished, test } from "vitest";
-import type { Transaction } from "../../clerk/index.js";
+import type { KeyRange } from "../../clerk/index.js";
 import { startTestCluster } from "../../embed/testing/index.js";
 
 const acceptedSteps = 3_000;
 const rejectedSteps = 3_200;
 
-function deleteGroups(steps: Pick<Transaction, "deleteRange">, count: number): void {
+function deleteGroups(steps: { deleteRange(range: KeyRange): unknown }, count: number): void {
   for (let group = 0; group < count; group++) steps.deleteRange({ prefix: `group/${group}/` });
 }
 
