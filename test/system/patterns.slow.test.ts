@@ -266,6 +266,8 @@ test("each customer has its own limit and concurrency, and workers for as long a
     let release;
     const released = new Promise((resolve) => (release = resolve));
     await limits.put("slow", { max: 1, windowMs: 3_600_000 });
+    await assert.rejects(limits.put("zero", { max: 0, windowMs: 1_000 }), { code: "INVALID_ARGUMENT" });
+    await clerk.json("limit/").put("zero", { max: 0, windowMs: 1_000 });
     await enqueue("slow", 20);
     const handle = (job) => {
       started.push(job.message);
@@ -289,6 +291,6 @@ test("each customer has its own limit and concurrency, and workers for as long a
     await hooksOf("slow").idle();
     await Promise.all(stops.map((stop) => stop()));
     assert.deepEqual(await Promise.all(["slow", "a/b"].map(countWorkers)), [0, 0]);`;
-  const setup = 'import { Queue } from "mprpc-raft";';
+  const setup = 'import { Queue } from "mprpc-raft"; import { z } from "zod";';
   expect(await run("serveCustomers", scenario, setup)).toEqual(passed);
 });

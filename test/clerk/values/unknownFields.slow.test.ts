@@ -13,7 +13,7 @@ type Item = Record<string, any>;
 type Step = (items: Item[]) => Item[];
 
 const runsPerSchema = Number(process.env["UNKNOWN_FIELDS_RUNS"] ?? 25);
-const advice = "a second namespace whose schema has the same fields but not that step";
+const advice = "a second namespace with the same prefix, whose schema only validates";
 
 const zodFields = {
   n: z.number(),

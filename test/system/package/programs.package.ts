@@ -158,10 +158,10 @@ it.each([
   },
 );
 
-it.each(["state-machines", "recipes", "patterns"])(
-  "the code in docs/guides/%s.md prints the documented output",
+it.each(["guides/state-machines", "guides/recipes", "guides/patterns", "reference/values"])(
+  "the code in docs/%s.md prints the documented output",
   async (name) => {
-    const page = readPage(`docs/guides/${name}.md`);
+    const page = readPage(`docs/${name}.md`);
     expect(await runTyped(blocks(page, "ts"))).toBe(blocks(page, "text"));
   },
 );
