@@ -266,8 +266,6 @@ test("each customer has its own limit and concurrency, and workers for as long a
     let release;
     const released = new Promise((resolve) => (release = resolve));
     await limits.put("slow", { max: 1, windowMs: 3_600_000 });
-    await assert.rejects(limits.put("zero", { max: 0, windowMs: 1_000 }), { code: "INVALID_ARGUMENT" });
-    await clerk.json("limit/").put("zero", { max: 0, windowMs: 1_000 });
     await enqueue("slow", 20);
     const handle = (job) => {
       started.push(job.message);
@@ -293,4 +291,21 @@ test("each customer has its own limit and concurrency, and workers for as long a
     assert.deepEqual(await Promise.all(["slow", "a/b"].map(countWorkers)), [0, 0]);`;
   const setup = 'import { Queue } from "mprpc-raft"; import { z } from "zod";';
   expect(await run("serveCustomers", scenario, setup)).toEqual(passed);
+});
+
+test("an invalid limit is rejected, and one that is stored anyway is named and stops no other customer", async () => {
+  const scenario = `
+    const invalid = { max: 0, windowMs: 1_000 };
+    await assert.rejects(limits.put("a", invalid), { code: "INVALID_ARGUMENT" });
+    await clerk.json("limit/").put("a", invalid);
+    await limits.put("b", { max: 1, windowMs: 1_000 });
+    await hooksOf("b").enqueue("");
+    const stop = await serveCustomers(() => {});
+    await hooksOf("b").idle();
+    await stop();`;
+  const setup = 'import { Queue } from "mprpc-raft"; import { z } from "zod";';
+  expect(await run("serveCustomers", scenario, setup)).toEqual({
+    code: 0,
+    err: expect.stringContaining("limit/a"),
+  });
 });
