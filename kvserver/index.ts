@@ -4,7 +4,7 @@
  * @module
  */
 
-import { knownVersion } from "../cluster/node/peerMode.js";
+import { knownVersion } from "../cluster/knownVersion.js";
 import type { Logger } from "../lib/logger.js";
 import type { ApplyChan, Raft, RaftConfig } from "../raft/index.js";
 import type { Persister } from "../raft/persister/index.js";

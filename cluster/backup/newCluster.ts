@@ -28,7 +28,7 @@ import { isForStateMachine } from "../commandHead.js";
 import { createCluster, withIdentities } from "../identity/bootstrap.js";
 import { getMemberFilePath, writeMemberFile } from "../identity/memberFile.js";
 import { assertNotInUse, isQuarantined } from "../identity/quarantine.js";
-import { knownVersion } from "../node/peerMode.js";
+import { knownVersion } from "../knownVersion.js";
 import { findNodeIds } from "../nodeDirectories.js";
 import type { Chunks, StateFormat, Successor } from "../stateFormat.js";
 import { DataError, type DataContext } from "./dataContext.js";

@@ -2,7 +2,7 @@
 
 import path from "node:path";
 import { readMemberState } from "../../cluster/identity/quarantine.js";
-import { knownVersion } from "../../cluster/node/peerMode.js";
+import { knownVersion } from "../../cluster/knownVersion.js";
 import { Access_Stub, type mprpc } from "../../proto/index.js";
 import { NodeHandshake } from "../../raft/handshake/nodeHandshake.js";
 import { PeerDirectory } from "../../raft/handshake/peerDirectory.js";

@@ -6,7 +6,7 @@ import { describe, expect, test } from "vitest";
 import { command as restore } from "../../../cli/restore.js";
 import { createCluster } from "../../../cluster/identity/bootstrap.js";
 import { getMemberFilePath, writeMemberFile } from "../../../cluster/identity/memberFile.js";
-import { knownVersion } from "../../../cluster/node/peerMode.js";
+import { knownVersion } from "../../../cluster/knownVersion.js";
 import { nodeFs } from "../../../lib/files/nodeFs.js";
 import { decodeClusterId, versionEntry } from "../../../raft/core/clusterVersions.js";
 import { firstMembers } from "../../../raft/core/members.js";

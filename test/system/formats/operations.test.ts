@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { knownVersion } from "../../../cluster/node/peerMode.js";
+import { knownVersion } from "../../../cluster/knownVersion.js";
 import { operationFields, operationRules } from "../../../kvserver/state/log/operationRules.js";
 
 /** The fields that each operation accepts, by cluster version. Never change an entry: add one. */
@@ -30,7 +30,7 @@ const acceptedFields: Record<number, Record<string, string>> = {
 };
 
 const advice = `An older member would apply this operation without the new field, so the replicas would diverge.
-1. Increase knownVersion in cluster/node/peerMode.ts.
+1. Increase knownVersion in cluster/knownVersion.ts.
 2. Reject the new field or operation until raft.clusterVersion has reached that version.
 3. Add an entry for that version to acceptedFields, and leave the others unchanged.
 See "Cluster versions" in docs/upgrading.md`;

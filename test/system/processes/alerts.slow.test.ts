@@ -3,7 +3,7 @@
 import { expect, test, type TestContext } from "vitest";
 import { getInternals } from "../../../clerk/clerk.js";
 import { diagnose } from "../../../cluster/admin/diagnosis/diagnosis.js";
-import { knownVersion } from "../../../cluster/node/peerMode.js";
+import { knownVersion } from "../../../cluster/knownVersion.js";
 import { eventually } from "../../support/eventually.js";
 import { createProcesses, startProcesses } from "../../support/fixtures.js";
 import { createPatchFlags } from "../../support/processCluster.js";

@@ -3,7 +3,7 @@
 import { describe, expect, test } from "vitest";
 import type { MemberState } from "../../../cluster/identity/memberFile.js";
 import { quarantine, readMemberState } from "../../../cluster/identity/quarantine.js";
-import { knownVersion } from "../../../cluster/node/peerMode.js";
+import { knownVersion } from "../../../cluster/knownVersion.js";
 import { Tokens } from "../../../kvserver/api/etcd/authTokens.js";
 import { KVDescriptor } from "../../../kvserver/api/etcd/gen/services.js";
 import { UserPrincipal } from "../../../kvserver/state/users/clients.js";
