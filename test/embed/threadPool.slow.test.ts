@@ -142,7 +142,7 @@ describe.runIf(canInjectFaults)("on a faulty disk", () => {
     const put = application.call("put", 2);
     await eventually("the sync to stall", async () => application.disk.hasStalled);
     expect(await application.call("usePool")).toBe(true);
-    expect(await application.call("list")).toBe(1);
+    expect(await application.call("listOthers")).toBe("abcd");
     await application.disk.resume();
     await put;
   });

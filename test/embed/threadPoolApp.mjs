@@ -32,8 +32,9 @@ const commands = {
     }
   },
   get: async () => Number(await node.clerk.get("key")),
-  /** Unlike `get`, a list does not wait for this Clerk's pending writes of the key. */
-  list: async () => Number((await node.clerk.list({ prefix: "key" }).toArray())[0].value),
+  /** A read of `key` would wait for this Clerk's pending write of it. */
+  listOthers: async () =>
+    (await node.clerk.list({ from: "a", to: "e" }).toArray()).map(({ key }) => key).join(""),
   remove: (id) => node.clerk.members.remove(id),
   countMembers: async () => (await node.clerk.members.list()).members.length,
 };
