@@ -26,12 +26,13 @@ const help = `usage: npm run bench -- compare --with DIR [options]
                  (put:1,put:16,put:64,put:256,get:1,get:16,get:64,get:256,rpc:1,rpc:64,rpc:256)
   --starts N     number of times all processes are started (6)
   --scale X      multiplies the numbers of keys and jobs, and the warm-up (1)
-  --seconds N    duration of each put, get or rpc workload per start (10)
-  --value BYTES  value size for put and get (256)
+  --seconds N    duration of each throughput workload per start (10)
+  --value BYTES  value size for put, get and transact (256)
   --watch        watch all keys during put and get, in this checkout only
 
 Throughput on three nodes, with N calls in flight:
   put:N, get:N
+  transact:N       transactions that read a key and write it
   rpc:N            calls to a service without the store
 
 Costs, which "--work costs" selects together:

@@ -9,7 +9,7 @@ const warmUpMs = 1_000;
 /** JIT warm-up time of freshly started nodes, for each kind of call. */
 const nodesWarmUpMs = 10_000;
 
-export const callNames = ["put", "get", "rpc"] as const;
+export const callNames = ["put", "get", "transact", "rpc"] as const;
 export type CallName = (typeof callNames)[number];
 type Call = (n: number) => unknown;
 
@@ -40,6 +40,12 @@ export async function startSide(
     calls: {
       put: (n) => clerk.put(keys[n % keys.length]!, value),
       get: (n) => clerk.get(keys[n % keys.length]!),
+      transact: (n) =>
+        clerk.transact(async (tx) => {
+          const key = keys[n % keys.length]!;
+          await tx.get(key);
+          tx.put(key, value);
+        }),
       rpc: () => health.Check({}),
     },
     async stop() {
