@@ -4,7 +4,6 @@ import * as fc from "fast-check";
 import { expect, onTestFinished, test, vi } from "vitest";
 import type { KeyValue, ListOptions, Namespace } from "../../clerk/index.js";
 import { MiB } from "../../lib/bytes.js";
-import { platform } from "../../lib/platform.js";
 import { RpcStatus } from "../../rpc/status.js";
 import { eventually } from "../support/eventually.js";
 import { expectCollected } from "../support/memory.js";
@@ -169,7 +168,7 @@ test("a new loop doesn't displace the running ones, and an ended or abandoned on
 
 test("the newest loop fails when the saved entries exceed the limit", () =>
   withStore(async (store) => {
-    const memory = vi.spyOn(platform, "memoryBytes").mockReturnValue(16 * MiB);
+    const memory = vi.spyOn(process, "constrainedMemory").mockReturnValue(16 * MiB);
     onTestFinished(() => memory.mockRestore());
     const large = await fill(store, "large/", "x".repeat(120_000));
     const small = await fill(store, "small/", "x".repeat(60_000));
