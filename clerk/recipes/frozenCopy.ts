@@ -44,7 +44,7 @@ function startCopy(value: object): object | undefined {
   const prototype = Object.getPrototypeOf(value) as object | null;
   if (prototype === Object.prototype) return {};
   if (prototype === null) return Object.create(null) as object;
-  // An array that grows by `push` reserves room for at least 16 more items.
+  // An array that grows by `push` reserves capacity for at least 16 more items.
   return Array.isArray(value) && prototype === Array.prototype ? [...value] : undefined;
 }
 
