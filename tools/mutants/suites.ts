@@ -190,6 +190,7 @@ const suites: Readonly<Record<Layer, Readonly<Record<SuiteName, readonly string[
       "test/clerk/recipes/cron.test.ts",
       "test/clerk/recipes/queue.test.ts",
       "test/clerk/recipes/queueControls.test.ts",
+      "test/sim/recipes/heldJobs.test.ts",
       "test/clerk/recipes/queueControls.slow.test.ts",
       "test/clerk/recipes/queueCancel.slow.test.ts",
       "test/clerk/recipes/queueRate.slow.test.ts",

@@ -9,10 +9,9 @@ import {
   type JobState,
 } from "../../../clerk/recipes/index.js";
 import { getLimitPrefix } from "../../../clerk/recipes/queue/limitKeys.js";
-import { sleep } from "../../../lib/timers.js";
 import { eventually } from "../../support/eventually.js";
 import { ManualClock } from "../../support/manualClock.js";
-import { collectErrors, fillStore, smallQuota, startCluster } from "./support.js";
+import { fillStore, smallQuota, startCluster } from "./support.js";
 
 const hourMs = 3_600_000;
 const invalid = { code: "INVALID_ARGUMENT" };
@@ -99,58 +98,6 @@ describe("priorities", () => {
 });
 
 describe("a rate limit", () => {
-  const limit = { max: 5, windowMs: hourMs };
-
-  test("is shared by all workers, and leaves the other jobs unclaimed", async () => {
-    const { cluster, queue, seen, record, fill, waitForRuns } = await open();
-    await fill(12);
-    for (let worker = 0; worker < 3; worker++)
-      new Queue<string>(cluster.clerk(), "q").work(record, { limit, concurrency: 8, ttlMs: 1e8 });
-    for (const runs of [5, 10]) {
-      await waitForRuns(runs);
-      await sleep(150);
-      await eventually("the acknowledgments", async () => (await queue.counts()).active === 0);
-      expect([seen.length, (await queue.counts()).waiting]).toEqual([runs, 12 - runs]);
-      await cluster.advanceTime(hourMs);
-    }
-    await waitForRuns(12);
-  });
-
-  test("counts each claim for a whole window", async () => {
-    const { cluster, queue, seen, record, fill, waitForRuns } = await open();
-    const wide = { max: 40, windowMs: hourMs };
-    queue.work(record, { limit: wide, concurrency: 8, ttlMs: 1e8 });
-    await fill(4);
-    await waitForRuns(4);
-    await cluster.advanceTime(0.6 * hourMs);
-    await fill(100);
-    await waitForRuns(40);
-    // The first counter has three of the early claims. The fourth shares its counter with later ones.
-    for (const runs of [43, 80]) {
-      await cluster.advanceTime(0.6 * hourMs);
-      await waitForRuns(runs);
-      await sleep(100);
-      expect(seen).toHaveLength(runs);
-    }
-  });
-
-  test("keeps its count when a deployment changes max", async () => {
-    const { queue, seen, record, fill, waitForRuns } = await open();
-    const deploy = async (max: number, runs: number) => {
-      const worker = queue.work(record, { limit: { max, windowMs: hourMs }, concurrency: 8 });
-      await waitForRuns(runs);
-      await sleep(100);
-      await worker.stop();
-      expect(seen).toHaveLength(runs);
-    };
-    await fill(20);
-    await deploy(100, 20);
-    await fill(40);
-    await deploy(10, 20);
-    await deploy(30, 30);
-    await deploy(45, 45);
-  });
-
   test.each([
     ["a store with space", {}],
     ["a full store", smallQuota],
@@ -165,19 +112,6 @@ describe("a rate limit", () => {
     expect(await queue.counts()).toMatchObject({ waiting: 0 });
   });
 
-  test("binds each worker by itself in a full store, which still drains", async () => {
-    const { clerk, queue, seen, record, fill, waitForRuns } = await open(smallQuota);
-    await fill(12);
-    await fillStore(clerk);
-    const worker = queue.work(record, { limit, concurrency: 8 });
-    await waitForRuns(5);
-    await sleep(300);
-    expect(seen).toHaveLength(5);
-    await worker.stop();
-    queue.work(record, { limit: { max: 2, windowMs: 20 }, concurrency: 8 });
-    await waitForRuns(12);
-  });
-
   test.each([{ max: 0, windowMs: 1 }, { max: 1 }, { max: 1, duration: 1 }, 5, null])(
     "of %j is rejected",
     async (wrong) => {
@@ -188,26 +122,6 @@ describe("a rate limit", () => {
 });
 
 describe("a pause", () => {
-  test.each([
-    ["a store with space", {}],
-    ["a full store", smallQuota],
-  ])("stops the claims in %s, and lets a running job finish", async (_name, options) => {
-    const { clerk, queue, seen, record, fill, waitForRuns } = await open(options);
-    await fill(3);
-    queue.work(async (job) => {
-      if (seen.length === 0) await queue.pause();
-      if (seen.length === 0 && options === smallQuota) await fillStore(clerk);
-      record(job);
-    });
-    await waitForRuns(1);
-    await sleep(150);
-    await eventually("the acknowledgment", async () => (await queue.counts()).active === 0);
-    expect(await queue.counts()).toMatchObject({ paused: true, waiting: 2 });
-    expect([await queue.resume(), await queue.resume()]).toEqual([true, false]);
-    await waitForRuns(3);
-    expect(await queue.counts()).not.toHaveProperty("paused");
-  });
-
   test("with a duration ends by itself, and never shortens another", async () => {
     const { cluster, clerk, queue, record, waitForRuns } = await open();
     await Promise.all([1, 3, 2].map((hours) => queue.pause({ durationMs: hours * hourMs })));
@@ -230,26 +144,7 @@ describe("a pause", () => {
 });
 
 describe("a postponed job", () => {
-  test.each([
-    ["a store with space", {}, "delayed"],
-    ["a full store", smallQuota, "waiting"],
-  ] as const)("waits in %s, and uses no attempt", async (_name, options, state) => {
-    const { clock, clerk, queue, seen, waitFor, waitForRuns } = await open(options);
-    const { errors, onError } = collectErrors();
-    for (const id of ["a", "b"]) await queue.enqueue("", { id });
-    if (options === smallQuota) await fillStore(clerk);
-    const handle = ({ id, attempt }: Job<string>) => {
-      if (seen.push(`${id}${attempt}`) === 1) throw new PostponeError(30_000);
-    };
-    queue.work(handle, { maxAttempts: 1, onError });
-    await waitFor("b", undefined);
-    await waitFor("a", state);
-    clock.advance(29_000);
-    await sleep(100);
-    expect(seen).toEqual(["a1", "b1"]);
-    clock.advance(1_000);
-    await waitForRuns(3);
-    expect([...seen, ...errors]).toEqual(["a1", "b1", "a1"]);
+  test("needs a valid delay", () => {
     expect(() => new PostponeError(NaN)).toThrow("the delay");
   });
 
