@@ -1,6 +1,7 @@
 import fc from "fast-check";
 import { expect, test } from "vitest";
 import { fromKey, toKey } from "../../clerk/index.js";
+import { getSampleSize } from "../support/thorough.js";
 
 const escape = (char: string) => `%${Buffer.from(char).toString("hex")}`;
 const encode = (part: string | number) => {
@@ -17,7 +18,7 @@ const guide = {
   fromKey: (key: string) => key.split("#").slice(0, -1).map(decodeURIComponent),
 };
 
-const options = { seed: 1, numRuns: 1_000 };
+const options = { seed: 1, numRuns: getSampleSize(1_000) };
 const ascii = fc.integer({ min: 0, max: 127 }).map((code) => String.fromCharCode(code));
 const unit = fc.oneof(ascii, fc.constantFrom("#", "%", "%23", "é", "😀", "\ud800", "\ufeff"));
 const number = fc.oneof(fc.maxSafeNat(), fc.constantFrom(0, -0, Number.MAX_SAFE_INTEGER));

@@ -7,6 +7,7 @@ import { MiB } from "../../lib/bytes.js";
 import { RpcStatus } from "../../rpc/status.js";
 import { eventually } from "../support/eventually.js";
 import { expectCollected } from "../support/memory.js";
+import { getSampleSize } from "../support/thorough.js";
 import { withStore, type StoreHarness } from "./fakeCluster.js";
 import { getFailure } from "./harness.js";
 import { startCluster } from "./recipes/support.js";
@@ -75,7 +76,7 @@ test("a loop yields its snapshot, whatever is written and compacted meanwhile", 
         expect([...seen.flat(), ...(await drain(loop))]).toEqual(expected);
       }),
   );
-  await fc.assert(property, { numRuns: 60 });
+  await fc.assert(property, { numRuns: getSampleSize(60) });
 });
 
 test("a list that fits in one page, and toArray, open no watch", () =>

@@ -250,7 +250,7 @@ describe("SkipList levels", () => {
       const list = new SkipList();
       const present = new Set<number>();
       const toNumber = ({ key }: Version): number => Number(toLatin1(key).slice(prefix.length));
-      for (let round = 0; round < 24; round++) {
+      for (let round = 0; round < getSampleSize(24); round++) {
         const isInserting = round % 2 === 0;
         const stride = round === 0 ? 1 : random.pick([1, keyCount - 1, 1_237]);
         const first = round === 0 ? 0 : random.int(0, keyCount);

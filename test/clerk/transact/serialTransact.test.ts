@@ -3,6 +3,7 @@
 import { expect, it } from "vitest";
 import type { Clerk, KeyRange, Namespace, TransactionAttempt } from "../../../clerk/index.js";
 import { Prng } from "../../support/prng.js";
+import { sampleCases } from "../../support/thorough.js";
 import { FakeCluster } from "../fakeCluster.js";
 
 type Target = Namespace | TransactionAttempt;
@@ -89,7 +90,7 @@ async function runSteps(steps: Step[], enter: (prefix: string) => Target): Promi
 const runDirectly = (steps: Step[], clerk: Clerk): Promise<unknown[]> =>
   runSteps(steps, (prefix) => clerk.namespace(prefix));
 
-it.each([1, 2])(
+it.each(sampleCases([1, 2]))(
   "a function is equivalent to its calls after a rival's write, seed %i",
   async (seed) => {
     const prng = new Prng(seed);

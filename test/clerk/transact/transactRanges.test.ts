@@ -9,6 +9,7 @@ import {
 } from "../../../clerk/index.js";
 import { closeAfterTest } from "../../support/fixtures.js";
 import { InProcessCluster } from "../../support/inProcessCluster.js";
+import { getSampleSize } from "../../support/thorough.js";
 import { getFailure } from "../harness.js";
 
 let cluster: InProcessCluster;
@@ -174,7 +175,7 @@ test("reads match the result of committing the writes before them", async () => 
       expect(seen).toEqual(await read(store));
     },
   );
-  await fc.assert(property, { numRuns: 400 });
+  await fc.assert(property, { numRuns: getSampleSize(400) });
 });
 
 test("a read doesn't see the writes that follow its call", async () => {

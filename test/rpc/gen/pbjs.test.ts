@@ -2,6 +2,7 @@ import { promisify } from "node:util";
 import fc from "fast-check";
 import pbjs from "protobufjs-cli/pbjs.js";
 import { beforeAll, expect, test } from "vitest";
+import { getSampleSize } from "../../support/thorough.js";
 import { Protos } from "./support.js";
 
 /** Compares the generated codecs with those of pbjs, on arbitrary and malformed input. */
@@ -73,6 +74,6 @@ test.each(["Two", "Three"])("%s is decoded and encoded as by pbjs", async (name)
       const bytes = Buffer.from(content.slice(0, content.length - dropped));
       expect(transcode(ours, bytes)).toEqual(transcode(theirs, bytes));
     }),
-    { numRuns: 1000 },
+    { numRuns: getSampleSize(1000) },
   );
 });

@@ -8,6 +8,7 @@ import { loadSchema } from "../../../rpc/gen/schema.js";
 import { createJsonRoot } from "../../../rpc/protobuf/json.js";
 import { fromJson } from "../../../rpc/protobuf/jsonToWire.js";
 import { toJson, toJsonInSteps } from "../../../rpc/protobuf/wireToJson.js";
+import { getSampleSize } from "../../support/thorough.js";
 import { Protos, type MessageClass } from "./support.js";
 
 const protos = new Protos("random");
@@ -121,6 +122,6 @@ test("a string has a JSON form exactly if it is valid UTF-8", () => {
       const actual = attempt(() => toJson(type, Buffer.of(10, name.length, ...name)));
       expect(actual).toEqual(attempt(() => ({ name: decoder.decode(name) })));
     }),
-    { numRuns: 300 },
+    { numRuns: getSampleSize(300) },
   );
 });

@@ -14,6 +14,7 @@ import { bytesPerStep, createJsonRoot } from "../../../rpc/protobuf/json.js";
 import { fromJson } from "../../../rpc/protobuf/jsonToWire.js";
 import { toJson, toJsonInSteps } from "../../../rpc/protobuf/wireToJson.js";
 import { collectGarbage } from "../../support/memory.js";
+import { getSampleSize } from "../../support/thorough.js";
 
 const load = (file: string): Uint8Array =>
   loadSchema([file], ["test/rpc/gen/protos"]).descriptorSet;
@@ -220,7 +221,7 @@ test("unusual and malformed wire data is printed or rejected as by protobufjs", 
       const expected = attempt(() => protojson.toJson(holder, holder.decode(bytes)));
       expect(attempt(() => toJson(holder, bytes))).toEqual(expected);
     }),
-    { numRuns: 1000, seed: 1 },
+    { numRuns: getSampleSize(1000), seed: 1 },
   );
 });
 

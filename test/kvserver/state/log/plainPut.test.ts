@@ -12,6 +12,7 @@ import { decodePlainPut } from "../../../../kvserver/state/log/plainPut.js";
 import { OperationKind } from "../../../../proto/keyValue.js";
 import { bytes } from "../../../support/bytes.js";
 import { emptyPut } from "../../../support/linearizability/revisions/handMade.js";
+import { getSampleSize } from "../../../support/thorough.js";
 import { createWrite } from "../../commands.js";
 
 const ids = { clientId: bytes("client"), requestId: 300, firstUnfinished: 299 };
@@ -58,7 +59,7 @@ test("the fast path always agrees with the general decoder", () => {
       expect([compares, otherwise]).toEqual([[], []]);
       expect(operations).toEqual([{ ...emptyPut, key, value }]);
     }),
-    { numRuns: 2_000 },
+    { numRuns: getSampleSize(2_000) },
   );
 });
 

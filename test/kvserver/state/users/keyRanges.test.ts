@@ -2,6 +2,7 @@ import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { KeyRanges } from "../../../../kvserver/state/users/keyRanges.js";
 import { endOfKeys, isBeforeEnd, type Range } from "../../../../proto/keyValue.js";
+import { getSampleSize } from "../../../support/thorough.js";
 
 /** Returns all keys of up to two bytes over the given alphabet. */
 function keysOf(...bytes: number[]): Uint8Array[] {
@@ -38,7 +39,7 @@ test("a range is included if and only if all its keys are in one of the granted 
         .every((key) => granted.some((each) => isIn(key, each)));
       expect(new KeyRanges(granted).includes(range)).toBe(isAllowed);
     }),
-    { numRuns: 5_000 },
+    { numRuns: getSampleSize(5_000) },
   );
 });
 
