@@ -49,6 +49,9 @@ describe("RpcProvider", () => {
   test.each(["127.0.0.1", "localhost"])(
     "may be closed while it is starting to listen on %s",
     async (host) => {
+      const countListeners = (): number =>
+        process.getActiveResourcesInfo().filter((name) => name === "TCPServerWrap").length;
+      const others = countListeners();
       const provider = new RpcProvider();
       const running = provider.run(host, 0);
       const closing = provider.close();
@@ -56,10 +59,7 @@ describe("RpcProvider", () => {
       await closing;
       await expect(provider.run(host, 0)).rejects.toThrow("the server was closed");
       // A leaked listener would show up among the active resources.
-      await until(
-        () => !process.getActiveResourcesInfo().includes("TCPServerWrap"),
-        "no listener remains",
-      );
+      await until(() => countListeners() <= others, "no listener remains");
     },
   );
 
