@@ -8,7 +8,7 @@ import { realEnvironment } from "../../lib/environment.js";
 import { OperationKind } from "../../proto/keyValue.js";
 import { MprpcChannel } from "../../rpc/index.js";
 import { eventually } from "../support/eventually.js";
-import { InProcessCluster, steadyLeader } from "../support/inProcessCluster.js";
+import { InProcessCluster } from "../support/inProcessCluster.js";
 import { Tunnel } from "../support/tunnel.js";
 import {
   infallibleMethods,
@@ -23,7 +23,7 @@ let cluster: InProcessCluster;
 let admin: Clerk;
 let scenes = 0;
 beforeAll(async () => {
-  cluster = await InProcessCluster.start(3, steadyLeader);
+  cluster = await InProcessCluster.start(3);
   admin = cluster.clerk();
 });
 afterAll(() => cluster.close());

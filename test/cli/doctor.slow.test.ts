@@ -18,7 +18,7 @@ import { closeLater } from "../support/cleanup.js";
 import { waitForDiagnosis, waitTimeoutMs } from "../support/eventually.js";
 import { closeAfterTest, startNodes } from "../support/fixtures.js";
 import { freePorts } from "../support/freePorts.js";
-import { steadyLeader, type InProcessCluster } from "../support/inProcessCluster.js";
+import type { InProcessCluster } from "../support/inProcessCluster.js";
 import { readCertificateId } from "../support/nodeIdentity.js";
 import type { Address } from "../support/processCluster.js";
 import { runInTerminal } from "../support/terminal.js";
@@ -77,7 +77,7 @@ describe("a cluster without TLS", () => {
     "with a broken link between followers gets the same verdict from every node: %o",
     async (provided) => {
       const { size, faultTolerance, isOneWay } = provided;
-      cluster = await startNodes(size, steadyLeader);
+      cluster = await startNodes(size);
       await expectDiagnosis(cluster.nodes, ["Healthy.", `"faultTolerance":${faultTolerance + 1}`]);
       const leader = await cluster.leader();
       const [a, b] = [...cluster.nodes.keys()].filter((id) => id !== leader) as [number, number];

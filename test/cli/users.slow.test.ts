@@ -13,7 +13,7 @@ import { command as status } from "../../cli/status.js";
 import { command as user } from "../../cli/user.js";
 import { endOfKeys } from "../../proto/keyValue.js";
 import { waitForDiagnosis, waitTimeoutMs } from "../support/eventually.js";
-import { InProcessCluster, steadyLeader } from "../support/inProcessCluster.js";
+import { InProcessCluster } from "../support/inProcessCluster.js";
 import { mprpcScript } from "../support/processCluster.js";
 import { shareTempDir } from "../support/tempDir.js";
 import {
@@ -27,7 +27,7 @@ import { hasTool } from "../support/tools.js";
 const directory = shareTempDir();
 let cluster: InProcessCluster;
 
-beforeAll(async () => (cluster = await InProcessCluster.start(3, steadyLeader)));
+beforeAll(async () => (cluster = await InProcessCluster.start(3)));
 afterAll(() => cluster.close());
 
 function run(

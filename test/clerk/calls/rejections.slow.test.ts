@@ -14,14 +14,13 @@ import { addUser, changeAccess, startSecured } from "../../support/access.js";
 import { bytes } from "../../support/bytes.js";
 import { eventually } from "../../support/eventually.js";
 import { closeAfterTest } from "../../support/fixtures.js";
-import { steadyLeader } from "../../support/inProcessCluster.js";
 
 const grant = (prefix: string) => ({ prefix: bytes(prefix), read: true, write: true });
 
 async function start() {
   onTestFinished(() => void vi.restoreAllMocks());
   const freeBytes = vi.spyOn(nodeFs, "freeBytes").mockResolvedValue(1024 * MiB);
-  const settings = { ...steadyLeader, maxDataBytes: 100_000, diskReserveBytes: 100 * MiB };
+  const settings = { maxDataBytes: 100_000, diskReserveBytes: 100 * MiB };
   const cluster = closeAfterTest(await startSecured(3, settings));
   await addUser(cluster, "ada", [grant("puts/"), grant("deletes/")]);
   const root = cluster.clerkAs("root");

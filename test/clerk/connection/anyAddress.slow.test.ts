@@ -6,7 +6,7 @@ import { expect, it, onTestFinished } from "vitest";
 import { Clerk, reservedPrefix, type ClerkSettings } from "../../../clerk/index.js";
 import { addUser, startSecured } from "../../support/access.js";
 import { bytes } from "../../support/bytes.js";
-import { InProcessCluster, steadyLeader } from "../../support/inProcessCluster.js";
+import { InProcessCluster } from "../../support/inProcessCluster.js";
 import { Tunnel } from "../../support/tunnel.js";
 
 function closeLater<T extends { close(): Promise<void> }>(resource: T): T {
@@ -24,7 +24,7 @@ function connect(tunnels: readonly Tunnel[], settings?: ClerkSettings): Clerk {
 }
 
 it("a follower forwards with the caller's permissions", async () => {
-  const cluster = closeLater(await startSecured(3, steadyLeader));
+  const cluster = closeLater(await startSecured(3));
   await addUser(cluster, "ada", [{ prefix: bytes("a"), read: true, write: true }]);
   const tunnel = await Tunnel.to(cluster.nodes[await cluster.follower()]!);
   const ada = connect([tunnel], { tls: cluster.certs("ada") });

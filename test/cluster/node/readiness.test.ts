@@ -2,9 +2,10 @@ import { expect, test, vi } from "vitest";
 import { Health_Stub, ServingStatus } from "../../../rpc/services/index.js";
 import { eventually } from "../../support/eventually.js";
 import { startNodes } from "../../support/fixtures.js";
+import { quickElections } from "../../support/inProcessCluster.js";
 
 test("a follower that has a leader, but lacks a committed entry, is not ready", async () => {
-  const cluster = await startNodes(3);
+  const cluster = await startNodes(3, quickElections);
   const id = await cluster.follower();
   const { raft, readiness } = cluster.node(id);
   const health = new Health_Stub(cluster.channel(id));

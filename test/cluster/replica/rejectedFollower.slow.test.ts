@@ -6,7 +6,7 @@ import { Access_Stub, AccessMethods, Cluster_Stub } from "../../../proto/index.j
 import { StoreClient } from "../../kvserver/requests/storeClient.js";
 import { nodeCredentials, startSecured } from "../../support/access.js";
 import { eventually } from "../../support/eventually.js";
-import { steadyLeader, type InProcessCluster } from "../../support/inProcessCluster.js";
+import type { InProcessCluster } from "../../support/inProcessCluster.js";
 
 type Fault = (cluster: InProcessCluster, leader: number, follower: number) => Promise<void>;
 
@@ -28,7 +28,7 @@ const faults: Record<string, Fault> = {
 
 describe.each(Object.entries(faults))("a follower is unavailable if %s", (_name, inject) => {
   async function start() {
-    const cluster = await startSecured(3, steadyLeader);
+    const cluster = await startSecured(3);
     onTestFinished(() => cluster.close());
     const leader = await cluster.leader();
     const follower = (leader + 1) % 3;

@@ -3,10 +3,11 @@ import { expect, test } from "vitest";
 import { command as backup } from "../../../cli/backup.js";
 import { bytes } from "../../support/bytes.js";
 import { startNodes } from "../../support/fixtures.js";
+import { quickElections } from "../../support/inProcessCluster.js";
 import { runInTerminal } from "../../support/terminal.js";
 
 test("a node without a leader provides only a stale backup", async () => {
-  const cluster = await startNodes(3);
+  const cluster = await startNodes(3, quickElections);
   await cluster.write({ operations: [{ key: bytes("key"), value: bytes("1") }] });
   const alone = await cluster.follower();
   await cluster.stopAll(alone);

@@ -14,7 +14,7 @@ import { bytes } from "../../support/bytes.js";
 import { eventually } from "../../support/eventually.js";
 import { closeAfterTest, startNodes } from "../../support/fixtures.js";
 import { freePorts } from "../../support/freePorts.js";
-import { InProcessCluster, steadyLeader } from "../../support/inProcessCluster.js";
+import { InProcessCluster } from "../../support/inProcessCluster.js";
 import { tempDir } from "../../support/tempDir.js";
 import { outputOf, runInTerminal } from "../../support/terminal.js";
 
@@ -152,7 +152,7 @@ test("when a follower is low on memory, the history shrinks, then puts fail unti
 
 test("one node that serves etcd clients lifts the age limit for good, unless one has been set", async () => {
   const environments: Record<string, string>[] = [{}, {}, {}];
-  const cluster = await InProcessCluster.start(3, steadyLeader, { environments });
+  const cluster = await InProcessCluster.start(3, {}, { environments });
   onTestFinished(() => cluster.close());
   const clerk = cluster.clerk();
   const getMaxAge = async () => (await clerk.setRetention({})).maxAgeMs;

@@ -10,7 +10,6 @@ import { AccessMethods } from "../../../proto/index.js";
 import { getAdminLink } from "../../support/adminLink.js";
 import { eventually } from "../../support/eventually.js";
 import { startNodes, startProcesses } from "../../support/fixtures.js";
-import { steadyLeader } from "../../support/inProcessCluster.js";
 import { stallSnapshots } from "../../support/stallSnapshots.js";
 import { runInTerminal } from "../../support/terminal.js";
 import { chromiumPath, openPage, startBrowser } from "./browser.js";
@@ -109,7 +108,7 @@ describe.skipIf(chromiumPath === null)("the admin UI in an incident", () => {
   });
 
   test("a leader that its followers can't connect to has current data", async () => {
-    const cluster = await startNodes(3, { ...steadyLeader, adminPort: -1 });
+    const cluster = await startNodes(3, { adminPort: -1 });
     const leader = await cluster.leader();
     const url = `http://127.0.0.1:${cluster.node(leader).adminPort}/`;
     const { page } = await openPage(browser, await getAdminLink(cluster.nodesFile, url));

@@ -20,7 +20,7 @@ import { changeAccess } from "../../support/access.js";
 import { eventually, waitTimeoutMs } from "../../support/eventually.js";
 import { startNodes } from "../../support/fixtures.js";
 import { openHttp, requestHttp } from "../../support/httpClient.js";
-import { steadyLeader, type InProcessCluster } from "../../support/inProcessCluster.js";
+import type { InProcessCluster } from "../../support/inProcessCluster.js";
 import { outputOf, runInTerminal } from "../../support/terminal.js";
 import { isThorough } from "../../support/thorough.js";
 
@@ -83,11 +83,7 @@ function setAuth(admin: boolean): Promise<void> {
 
 async function start(size: number): Promise<void> {
   const settings = { adminPort: -1, adminHost: "0.0.0.0", snapshotLogBytes: 100_000 };
-  cluster = await startNodes(
-    size,
-    { ...settings, ...(size > 1 && steadyLeader) },
-    { tls: true, etcd: true },
-  );
+  cluster = await startNodes(size, settings, { tls: true, etcd: true });
   await writeCa(cluster.certs(""), cluster.certificateAuthority!);
   await changeAccess(cluster, { set_role: { name: "reader", grants: [{ read: true }] } });
   await setAuth(true);

@@ -26,7 +26,7 @@ import {
 } from "../../support/eventually.js";
 import { closeAfterTest, createProcesses, startNodes } from "../../support/fixtures.js";
 import { freePorts } from "../../support/freePorts.js";
-import { steadyLeader, type InProcessCluster } from "../../support/inProcessCluster.js";
+import type { InProcessCluster } from "../../support/inProcessCluster.js";
 import { listenOnLoopback } from "../../support/listen.js";
 import type { Address } from "../../support/processCluster.js";
 import { runInTerminal } from "../../support/terminal.js";
@@ -189,7 +189,7 @@ describe("a cluster with a shared secret", () => {
   });
 
   test("works with the commands, as the user root", async () => {
-    const cluster = await startNodes(3, steadyLeader, { secret });
+    const cluster = await startNodes(3, {}, { secret });
     const file = path.join(cluster.dataDir, "secret.txt");
     await writeFile(file, `${secret}\n`, { mode: 0o600 });
     const run = async (command: Command, ...args: string[]): Promise<string> => {

@@ -3,11 +3,10 @@ import {
   AuthDescriptor,
   MaintenanceDescriptor,
 } from "../../../../kvserver/api/etcd/gen/services.js";
-import { steadyLeader } from "../../../support/inProcessCluster.js";
 import type { Outcome } from "./caller.js";
 import { shareEtcdPorts } from "./etcdPorts.js";
 
-const ports = shareEtcdPorts(3, steadyLeader);
+const ports = shareEtcdPorts(3);
 
 async function sendRequest(at: number, method: string, request: object): Promise<unknown> {
   const outcome = await ports.callers[at % ports.callers.length]!.call(

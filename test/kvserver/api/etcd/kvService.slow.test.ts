@@ -13,7 +13,6 @@ import { MprpcController } from "../../../../rpc/mprpcController.js";
 import { bytes } from "../../../support/bytes.js";
 import { waitTimeoutMs } from "../../../support/eventually.js";
 import { closeAfterTest, startNodes } from "../../../support/fixtures.js";
-import { steadyLeader } from "../../../support/inProcessCluster.js";
 import { Caller, createEncoder, type Outcome } from "./caller.js";
 import { shareEtcdPorts } from "./etcdPorts.js";
 
@@ -44,7 +43,7 @@ function getReply(outcome: Outcome): Reply {
 
 describe("at a follower", () => {
   /** Node 0 is the leader. */
-  const ports = shareEtcdPorts(3, { ...steadyLeader, requestTimeoutMs: waitTimeoutMs });
+  const ports = shareEtcdPorts(3, { requestTimeoutMs: waitTimeoutMs });
   const call: Caller["call"] = (...request) => ports.callers[1]!.call(...request);
   const listKeys = async () =>
     getReply(await call(LeaseDescriptor, "LeaseTimeToLive", { ID: 1n, keys: true }));

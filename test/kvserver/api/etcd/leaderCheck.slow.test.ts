@@ -6,7 +6,6 @@ import {
 } from "../../../../kvserver/api/etcd/gen/services.js";
 import { eventually, waitTimeoutMs } from "../../../support/eventually.js";
 import { closeAfterTest, startNodes } from "../../../support/fixtures.js";
-import { steadyLeader } from "../../../support/inProcessCluster.js";
 import { Caller } from "./caller.js";
 import { shareEtcdPorts } from "./etcdPorts.js";
 
@@ -14,7 +13,7 @@ const ports = shareEtcdPorts();
 
 test("calls and streams that require a leader outlast an election", async () => {
   // The grace period grows with the election timeout. The default of 3 s is too short for a busy machine.
-  const settings = { ...steadyLeader, requestTimeoutMs: waitTimeoutMs };
+  const settings = { requestTimeoutMs: waitTimeoutMs };
   const cluster = await startNodes(3, settings, { etcd: true });
   const old = await cluster.leader();
   const [id, other] = [(old + 1) % 3, (old + 2) % 3];

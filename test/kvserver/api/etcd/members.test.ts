@@ -6,12 +6,11 @@ import {
   MaintenanceDescriptor,
 } from "../../../../kvserver/api/etcd/gen/services.js";
 import { eventually } from "../../../support/eventually.js";
-import { steadyLeader } from "../../../support/inProcessCluster.js";
 import type { Outcome } from "./caller.js";
 import { shareEtcdPorts } from "./etcdPorts.js";
 
 /** Node 0 is the initial leader. An etcd member ID is the node ID plus 1. */
-const ports = shareEtcdPorts(3, steadyLeader);
+const ports = shareEtcdPorts(3);
 
 const peerURLs = ["http://127.0.0.1:1"];
 const notFound = { status: 5, text: "etcdserver: member not found" };

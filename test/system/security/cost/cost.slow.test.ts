@@ -25,7 +25,6 @@ import { Caller } from "../../../kvserver/api/etcd/caller.js";
 import { getAdminLink, toAuthorization } from "../../../support/adminLink.js";
 import { eventually, waitTimeoutMs } from "../../../support/eventually.js";
 import { closeAfterTest, startNodes } from "../../../support/fixtures.js";
-import { steadyLeader } from "../../../support/inProcessCluster.js";
 import { Prng } from "../../../support/prng.js";
 import { intercept, Meter } from "./meter.js";
 import {
@@ -110,7 +109,7 @@ test.each(seeds)(
     // A snapshot does more work per tick when the disk is slow, so it would make the counts depend on timing.
     const cluster = await startNodes(
       1,
-      { ...steadyLeader, ...limits, adminPort: -1, snapshotLogBytes: -1 },
+      { ...limits, adminPort: -1, snapshotLogBytes: -1 },
       { etcd: true },
     );
     const { server: kvServer, adminPort } = cluster.node(0);

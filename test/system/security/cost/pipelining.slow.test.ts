@@ -9,7 +9,6 @@ import { callUnary } from "../../../../rpc/stub.js";
 import { addUser, startSecured } from "../../../support/access.js";
 import { eventually, waitTimeoutMs } from "../../../support/eventually.js";
 import { closeAfterTest } from "../../../support/fixtures.js";
-import { steadyLeader } from "../../../support/inProcessCluster.js";
 import { Meter } from "./meter.js";
 
 const count = 16;
@@ -22,7 +21,7 @@ const nest = (operation: object): object[] => {
 /** Returns a function that pipelines requests as a limited user, and resolves to the work of the longest tick. */
 async function start(): Promise<(method: MethodDescriptor, request: object) => Promise<number>> {
   const meter = new Meter(Infinity);
-  const settings = { ...steadyLeader, requestTimeoutMs: waitTimeoutMs };
+  const settings = { requestTimeoutMs: waitTimeoutMs };
   const cluster = closeAfterTest(await startSecured(1, settings));
   const grants = Array.from({ length: 1000 }, (_, i) => Buffer.from(i === 0 ? "a" : `b${i}/`));
   await addUser(
