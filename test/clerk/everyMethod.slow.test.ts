@@ -8,7 +8,7 @@ import { realEnvironment } from "../../lib/environment.js";
 import { OperationKind } from "../../proto/keyValue.js";
 import { MprpcChannel } from "../../rpc/index.js";
 import { eventually } from "../support/eventually.js";
-import { InProcessCluster } from "../support/inProcessCluster.js";
+import { InProcessCluster, quickElections } from "../support/inProcessCluster.js";
 import { Tunnel } from "../support/tunnel.js";
 import {
   infallibleMethods,
@@ -170,7 +170,7 @@ describe("without a quorum", () => {
   let minority: InProcessCluster;
   let clerk: Clerk;
   beforeAll(async () => {
-    minority = await InProcessCluster.start(3);
+    minority = await InProcessCluster.start(3, quickElections);
     clerk = minority.clerk();
     await clerk.put("flag", "on");
     await minority.stopAll(await minority.leader());

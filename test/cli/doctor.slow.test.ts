@@ -18,7 +18,7 @@ import { closeLater } from "../support/cleanup.js";
 import { waitForDiagnosis, waitTimeoutMs } from "../support/eventually.js";
 import { closeAfterTest, startNodes } from "../support/fixtures.js";
 import { freePorts } from "../support/freePorts.js";
-import type { InProcessCluster } from "../support/inProcessCluster.js";
+import { quickElections, type InProcessCluster } from "../support/inProcessCluster.js";
 import { readCertificateId } from "../support/nodeIdentity.js";
 import type { Address } from "../support/processCluster.js";
 import { runInTerminal } from "../support/terminal.js";
@@ -143,7 +143,7 @@ describe("a cluster without TLS", () => {
   });
 
   it("reports a node that is waiting to be admitted, and no network fault", async () => {
-    cluster = await startNodes(3);
+    cluster = await startNodes(3, quickElections);
     await cluster.stop(1);
     await cluster.stop(2);
     await vi.waitFor(() => expect(cluster.node(0).raft.leaderId).toBeUndefined(), waitTimeoutMs);

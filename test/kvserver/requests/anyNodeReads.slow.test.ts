@@ -10,7 +10,7 @@ import { run } from "../../cluster/backup/support.js";
 import { bytes } from "../../support/bytes.js";
 import { eventually } from "../../support/eventually.js";
 import { startNodes } from "../../support/fixtures.js";
-import { text, type InProcessCluster } from "../../support/inProcessCluster.js";
+import { text, type InProcessCluster, quickElections } from "../../support/inProcessCluster.js";
 
 let cluster: InProcessCluster;
 
@@ -47,7 +47,7 @@ test.each(["lease", "readIndex"])(
 );
 
 test("a node without a leader serves only stale reads", async () => {
-  cluster = await startNodes(3);
+  cluster = await startNodes(3, quickElections);
   await put("1");
   const alone = await cluster.follower();
   const hour = 3_600_000;

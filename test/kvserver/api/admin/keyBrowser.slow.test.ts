@@ -13,7 +13,7 @@ import { getAdminLink, toAuthorization } from "../../../support/adminLink.js";
 import { bytes } from "../../../support/bytes.js";
 import { eventually, waitTimeoutMs } from "../../../support/eventually.js";
 import { freePorts } from "../../../support/freePorts.js";
-import { InProcessCluster } from "../../../support/inProcessCluster.js";
+import { InProcessCluster, quickElections } from "../../../support/inProcessCluster.js";
 
 const base64 = (text: string): string => Buffer.from(text).toString("base64url");
 const numbered = (prefix: string, count: number): string[] =>
@@ -23,7 +23,7 @@ const numbered = (prefix: string, count: number): string[] =>
 async function start(size = 1) {
   const [port] = await freePorts(1);
   const environments = [{ KV_ADMIN_PORT: String(port) }];
-  const cluster = await InProcessCluster.start(size, {}, { environments });
+  const cluster = await InProcessCluster.start(size, quickElections, { environments });
   const link = await getAdminLink(cluster.nodesFile, `http://127.0.0.1:${port}`);
   const get = (path: string, user = ""): Promise<Response> =>
     fetch(`http://127.0.0.1:${port}${path}`, {

@@ -11,7 +11,7 @@ import { addUser, changeAccess, startSecured } from "../../../support/access.js"
 import { eventually } from "../../../support/eventually.js";
 import { closeAfterTest, startNodes } from "../../../support/fixtures.js";
 import { freePorts } from "../../../support/freePorts.js";
-import { InProcessCluster } from "../../../support/inProcessCluster.js";
+import { InProcessCluster, quickElections } from "../../../support/inProcessCluster.js";
 import { tempDir } from "../../../support/tempDir.js";
 import { runInTerminal } from "../../../support/terminal.js";
 import { hasTool } from "../../../support/tools.js";
@@ -136,7 +136,7 @@ describe.skipIf(!hasTool("etcdctl", "version") || !hasTool("etcd"))("etcdctl", (
   });
 
   test("saves no snapshot from a node without a leader", async () => {
-    const pair = await startNodes(2, { requestTimeoutMs: 500 }, { etcd: true });
+    const pair = await startNodes(2, { ...quickElections, requestTimeoutMs: 500 }, { etcd: true });
     const follower = await pair.follower();
     await pair.stopAll(follower);
     const file = path.join(tempDir(), "snapshot.db");

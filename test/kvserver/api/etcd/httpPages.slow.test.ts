@@ -6,7 +6,7 @@ import { hasOpenssl } from "../../../support/certificates.js";
 import { eventually } from "../../../support/eventually.js";
 import { sharePki } from "../../../support/fixtures.js";
 import { requestHttp } from "../../../support/httpClient.js";
-import { InProcessCluster } from "../../../support/inProcessCluster.js";
+import { InProcessCluster, quickElections } from "../../../support/inProcessCluster.js";
 import { hasTool } from "../../../support/tools.js";
 
 async function start(size: number, settings = {}) {
@@ -43,7 +43,7 @@ test("a snapshot is streamed as lines of JSON", async () => {
 });
 
 test("without a quorum, a node is live but not ready", async () => {
-  const { cluster, send } = await start(2, { requestTimeoutMs: 200 });
+  const { cluster, send } = await start(2, { ...quickElections, requestTimeoutMs: 200 });
   await eventually("the node to be ready", async () => (await send("/readyz")) === "200 ok");
   await cluster.stop(1);
   await eventually("the node to have no leader", async () =>

@@ -6,10 +6,11 @@ import {
 } from "../../../../kvserver/api/etcd/gen/services.js";
 import { eventually, waitTimeoutMs } from "../../../support/eventually.js";
 import { closeAfterTest, startNodes } from "../../../support/fixtures.js";
+import { quickElections } from "../../../support/inProcessCluster.js";
 import { Caller } from "./caller.js";
 import { shareEtcdPorts } from "./etcdPorts.js";
 
-const ports = shareEtcdPorts();
+const ports = shareEtcdPorts(3, quickElections);
 
 test("calls and streams that require a leader outlast an election", async () => {
   // The grace period grows with the election timeout. The default of 3 s is too short for a busy machine.

@@ -49,7 +49,10 @@ const timeouts = all(timeout);
 const proposed: Outcomes = [timeout, badToken, timeout, timeout];
 
 const waitsFirst = { noQuorum: timeouts, documented: "even if etcd would reject it at once" };
-const needsPermissionForLease = { quorum: admins(), documented: "one without permissions none" };
+const needsPermissionForLease = {
+  quorum: admins(),
+  documented: "without permissions can't grant any",
+};
 const keepsEmptyLease = {
   quorum: admins(),
   documented: "a lease without keys can be used only by its owner",

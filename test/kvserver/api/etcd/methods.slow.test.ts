@@ -7,7 +7,7 @@ import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import * as generated from "../../../../kvserver/api/etcd/gen/services.js";
 import { statusName, type RpcStatus } from "../../../../rpc/status.js";
 import { eventually } from "../../../support/eventually.js";
-import { InProcessCluster } from "../../../support/inProcessCluster.js";
+import { InProcessCluster, quickElections } from "../../../support/inProcessCluster.js";
 import { hasTool } from "../../../support/tools.js";
 import { Caller, type Outcome } from "./caller.js";
 import {
@@ -173,7 +173,7 @@ describe.skipIf(!hasTool("etcd"))("with authentication enabled", () => {
     const flags = { "bcrypt-cost": 4, "unsafe-no-fsync": true, "strict-reconfig-check": false };
     [members, cluster] = await Promise.all([
       RealEtcd.startCluster(2, flags),
-      InProcessCluster.start(3, {}, { etcd: true }),
+      InProcessCluster.start(3, quickElections, { etcd: true }),
     ]);
     follower = await cluster.follower();
     [etcd, own] = [new Clients(members[0]!.address), new Clients(cluster.etcdAddresses[follower]!)];

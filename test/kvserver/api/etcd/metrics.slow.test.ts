@@ -2,7 +2,7 @@ import { spawnSync } from "node:child_process";
 import { expect, onTestFinished, test } from "vitest";
 import { eventually } from "../../../support/eventually.js";
 import { requestHttp } from "../../../support/httpClient.js";
-import { InProcessCluster } from "../../../support/inProcessCluster.js";
+import { InProcessCluster, quickElections } from "../../../support/inProcessCluster.js";
 import { hasPromtool, runPromtool, toSeries } from "../../../system/processes/alerts.js";
 
 async function start(size: number, settings = {}) {
@@ -20,7 +20,10 @@ async function start(size: number, settings = {}) {
 }
 
 test("etcd's metrics report elections, the loss of the quorum, and failed writes", async () => {
-  const { cluster, scrape, get, put } = await start(2, { requestTimeoutMs: 200 });
+  const { cluster, scrape, get, put } = await start(2, {
+    ...quickElections,
+    requestTimeoutMs: 200,
+  });
   await eventually("a leader", async () => (await get("etcd_server_has_leader")) === 1);
   const getChanges = () => get("etcd_server_leader_changes_seen_total");
   const changes = await getChanges();

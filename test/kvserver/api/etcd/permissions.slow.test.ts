@@ -11,7 +11,7 @@ import type { Logger } from "../../../../lib/logger.js";
 import type { ServiceDescriptor } from "../../../../rpc/service.js";
 import { eventually } from "../../../support/eventually.js";
 import { closeAfterTest, startNodes } from "../../../support/fixtures.js";
-import { InProcessCluster } from "../../../support/inProcessCluster.js";
+import { InProcessCluster, quickElections } from "../../../support/inProcessCluster.js";
 import { Caller, type Outcome } from "./caller.js";
 
 const anonymous = { status: 3, text: "etcdserver: user name is empty" };
@@ -84,7 +84,7 @@ test("a node that has not yet replicated the users rejects unauthenticated write
 });
 
 test("a deposed leader forwards no write that the current permissions deny", async () => {
-  const own = await startNodes(3, {}, { etcd: true });
+  const own = await startNodes(3, quickElections, { etcd: true });
   const callers = own.etcdAddresses.map((address) => closeAfterTest(new Caller(address)));
   const old = await own.leader();
   const [client, admin] = [callers[old]!, callers[(old + 1) % callers.length]!];

@@ -5,10 +5,11 @@ import {
   WatchDescriptor,
 } from "../../../../kvserver/api/etcd/gen/services.js";
 import { eventually } from "../../../support/eventually.js";
+import { quickElections } from "../../../support/inProcessCluster.js";
 import type { Caller, Stream } from "./caller.js";
 import { shareEtcdPorts } from "./etcdPorts.js";
 
-const ports = shareEtcdPorts();
+const ports = shareEtcdPorts(3, quickElections);
 
 const key = Buffer.from("key");
 
