@@ -29,6 +29,9 @@ function neverConnect(): void {
   vi.spyOn(Socket.prototype, "connect").mockReturnThis();
 }
 
+const countListeners = (): number =>
+  process.getActiveResourcesInfo().filter((name) => name === "TCPServerWrap").length;
+
 describe("RpcProvider", () => {
   test("port 0 lets the system choose a port", async () => {
     const provider = new RpcProvider();
@@ -49,8 +52,6 @@ describe("RpcProvider", () => {
   test.each(["127.0.0.1", "localhost"])(
     "may be closed while it is starting to listen on %s",
     async (host) => {
-      const countListeners = (): number =>
-        process.getActiveResourcesInfo().filter((name) => name === "TCPServerWrap").length;
       const others = countListeners();
       const provider = new RpcProvider();
       const running = provider.run(host, 0);

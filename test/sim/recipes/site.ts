@@ -1,4 +1,4 @@
-import { expect } from "vitest";
+import assert from "node:assert/strict";
 import { Queue, type Job, type WorkOptions } from "../../../clerk/recipes/index.js";
 import { getErrorCode } from "../../../lib/errors.js";
 import type { ServerCluster } from "../servers/servers.js";
@@ -64,9 +64,7 @@ export class Site {
 
   async fillStore(): Promise<void> {
     await this.operator.clerk.put("filler", "x".repeat(maxDataBytes));
-    await expect(this.operator.clerk.put("more", "x")).rejects.toMatchObject({
-      code: "STORE_FULL",
-    });
+    await assert.rejects(this.operator.clerk.put("more", "x"), { code: "STORE_FULL" });
   }
 
   /** Calls `stall` when the next claim has been stored, and its job has not started yet. */
