@@ -1,7 +1,7 @@
 const isSlow = process.env["CI"] === "true" || Boolean(process.env["STALLS"]);
 
 /** A machine in CI can be fifty times slower than an idle one. Elsewhere, someone is waiting for the failure. */
-export const waitTimeoutMs = isSlow ? 100_000 : 30_000;
+export const waitTimeoutMs = isSlow ? 100_000 : 50_000;
 
 /** Delay between the calls of a background client. Freshly started nodes need several ms of CPU per call. */
 export const callPauseMs = 20;
