@@ -5,6 +5,9 @@ import type { Range } from "../../proto/keyValue.js";
 import type { Init } from "../../proto/keyValueCodecs.js";
 import { isEmpty, toSpan, type Span } from "../../proto/spans.js";
 
+/** Indexing a write costs about as much as this many scans of it. */
+const scansPerIndexing = 16;
+
 /** The keys of a call. */
 export class KeySet {
   /** Single keys, by their Latin-1 text. */
@@ -58,7 +61,8 @@ interface Tree {
  *     oldest  [ a b c d e f g h ] [ i j ] [ k ]  l m  newest
  *                                                └─┴─ not indexed yet
  *
- * Only a search builds the trees, so a Clerk that uses no ranges pays nothing for them.
+ * Only a search builds the trees, so a Clerk that uses no ranges pays nothing for them. Each search indexes a share of the new
+ * writes and scans the rest, because indexing a large backlog at once would block the event loop for a second.
  */
 export class WriteIndex {
   readonly #pending = new LinkedList<PendingWrite>();
@@ -89,8 +93,13 @@ export class WriteIndex {
   findLast(keys: KeySet, time: number): PendingWrite | undefined {
     const oldestTime = this.#pending.first?.item.time ?? Infinity;
     if (oldestTime > time) return undefined;
-    this.#indexNewWrites();
-    const wanted = keys.toSpans();
+    const wanted = unite(keys.toSpans());
+    const unindexed = this.#listUnindexed();
+    this.#index(unindexed.splice(0, Math.ceil(unindexed.length / scansPerIndexing)));
+    const found = unindexed.findLast(
+      (write) => write.time <= time && write.toSpans().some((span) => overlaps(wanted, span)),
+    );
+    if (found) return found;
     const stack = [...this.#trees];
     for (let tree = stack.pop(); tree !== undefined; tree = stack.pop()) {
       const { oldest, newest, spans, halves } = tree;
@@ -106,7 +115,8 @@ export class WriteIndex {
     return this.#trees.at(-1)?.newest.time ?? 0;
   }
 
-  #indexNewWrites(): void {
+  /** Oldest first. */
+  #listUnindexed(): PendingWrite[] {
     const writes: PendingWrite[] = [];
     for (
       let link = this.#pending.last;
@@ -114,7 +124,11 @@ export class WriteIndex {
       link = link.previous
     )
       writes.push(link.item);
-    for (const write of writes.toReversed()) {
+    return writes.toReversed();
+  }
+
+  #index(writes: readonly PendingWrite[]): void {
+    for (const write of writes) {
       let tree: Tree = { oldest: write, newest: write, size: 1, spans: unite(write.toSpans()) };
       while (this.#trees.at(-1)?.size === tree.size) tree = join(this.#trees.pop()!, tree);
       this.#trees.push(tree);

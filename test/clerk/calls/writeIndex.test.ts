@@ -63,3 +63,23 @@ function countComparisons(count: number): number {
 test("ten times as many writes and unrelated reads take far less than a hundred times the work", () => {
   expect(countComparisons(3_000) / countComparisons(300)).toBeLessThan(20);
 });
+
+test("one read during a large backlog costs about as much as a scan", () => {
+  const index = new WriteIndex();
+  let accesses = 0;
+  for (let n = 1; n <= 4_000; n++) {
+    const write = new PendingWrite([], n, false);
+    const from = `${(n * 7_919) % 4_000}/a`;
+    const span = {
+      get from() {
+        accesses++;
+        return from;
+      },
+      to: `${from}\0`,
+    };
+    write.toSpans = () => [span];
+    index.add(write);
+  }
+  expect(index.findLast(new KeySet([{ key: Buffer.from("other") }]), 5_000)).toBeUndefined();
+  expect(accesses).toBeLessThan(5 * 4_000);
+});
