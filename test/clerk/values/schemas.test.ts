@@ -56,3 +56,12 @@ test("no other result of a schema is accepted as its input", () =>
     const open = <In, Out>(schema: Schema<In, Out>): Namespace<In, Out> => clerk.json("", schema);
     expectTypeOf(open(z.json())).toEqualTypeOf(clerk.json("", z.json()));
   }));
+
+test("a schema that transforms one field may have recursive JSON in another", () =>
+  withStore(async ({ clerk }) => {
+    const schema = z.object({ extra: z.json(), count: z.string().transform(Number) });
+    const items = clerk.json("items/", schema);
+    // @ts-expect-error -- the schema reads a string.
+    await expect(items.put("a", { extra: [1], count: 1 })).rejects.toThrow("count");
+    expectTypeOf({ extra: [1], count: "1" }).toExtend<Parameters<typeof items.put>[1]>();
+  }));
