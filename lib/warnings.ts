@@ -1,6 +1,7 @@
 /** Process warnings, which report what the application has no listener or log for. */
 
 import { inspect } from "node:util";
+import { ellipsize } from "./errorLine.js";
 import { getErrorMessage, isError } from "./errors.js";
 import { escapeControls } from "./escape.js";
 
@@ -34,15 +35,15 @@ export function summarize(thrown: unknown): string {
     }
     return [...errors].slice(0, maxDescribedErrors).map(describeError).join("\nCaused by: ");
   } catch {
-    return getErrorMessage(thrown).slice(0, maxMessageLength); // A getter has thrown.
+    return ellipsize(getErrorMessage(thrown), maxMessageLength); // A getter has thrown.
   }
 }
 
 /** Shortens the message separately, so that a long one does not displace the file and line. */
 function describeError(error: unknown): string {
   if (!isError(error))
-    return (typeof error === "string" ? error : inspect(error)).slice(0, maxMessageLength);
+    return ellipsize(typeof error === "string" ? error : inspect(error), maxMessageLength);
   const frames = String(error.stack).match(/\n +at .*/g) ?? [];
   const heading = `${error.name}: ${getErrorMessage(error)}`;
-  return heading.slice(0, maxMessageLength) + frames.join("").slice(0, maxFramesLength);
+  return ellipsize(heading, maxMessageLength) + ellipsize(frames.join(""), maxFramesLength);
 }

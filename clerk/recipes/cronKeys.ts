@@ -35,7 +35,7 @@ export interface CronRecord {
    */
   readonly claimed: readonly Span[];
   readonly lastRun?: CronRun;
-  /** The tick after the last run, so that the admin UI need not evaluate the expression. Infinity is stored as null. */
+  /** The tick after the last run, by which the admin UI detects a missed one. Infinity is stored as null. */
   readonly nextMs: number | null;
   /**
    * The first characters of the previous run's error, kept during a run. Without them, a job that always hangs until

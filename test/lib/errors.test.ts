@@ -31,6 +31,9 @@ test.each([
     "AggregateError: Error: first",
   ],
   ["Error: \n    at a", "Error: "],
+  ['ZodError: [\n  {\n    "path": "to"\n  }\n]\n    at a', 'ZodError: [ { "path": "to" } ]'],
+  ["Error: \n\nsecond line\nCaused by: Error: first", "Error: second line"],
+  [`Error: a\n${"b".repeat(300)}`, `Error: a ${"b".repeat(199)}…`],
 ])("shortens the stored error %j to one line", (summary, line) => {
   expect(getErrorLine(summary)).toBe(line);
 });

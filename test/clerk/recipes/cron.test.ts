@@ -404,7 +404,7 @@ test.each([
     /Caused by: TypeError: b\n.*cron.test/,
   ],
   ["an aggregate", new AggregateError([new Error("no route")]), /Caused by: Error: no route/],
-  ["a long, circular error", circular, /^Error: x{1,500}\n.*cron.test/],
+  ["a long, circular error", circular, /^Error: x{1,500}…\n.*cron.test/],
   ["a bare object", Object.assign(Object.create(null), { status: 503 }), /status: 503/],
   ["undefined", undefined, /^undefined$/],
 ])("the warning and the record show %s", async (_, thrown, expected) => {
