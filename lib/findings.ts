@@ -12,9 +12,8 @@ export const loadFindingIds = [
   "watcher-stalled",
 ] as const;
 
-/** The problems that a diagnosis or a warning can report. Each is a heading in docs/guides/troubleshooting.md. */
-export const findingIds = [
-  ...loadFindingIds,
+/** All other findings. */
+export const faultFindingIds = [
   "address-shared",
   "alarm-raised",
   "apply-stuck",
@@ -47,7 +46,8 @@ export const findingIds = [
   "writes-stalled",
 ] as const;
 
-export type FindingId = (typeof findingIds)[number];
+/** A problem that a diagnosis or a warning can report. Each is a heading in docs/guides/troubleshooting.md. */
+export type FindingId = (typeof loadFindingIds | typeof faultFindingIds)[number];
 
 /** Returns the command that prints a finding's entry in the troubleshooting guide. */
 export function getDocsCommand(id: FindingId): string {

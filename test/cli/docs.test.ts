@@ -2,7 +2,7 @@ import { readdirSync, readFileSync } from "node:fs";
 import { expect, test } from "vitest";
 import { command } from "../../cli/docs.js";
 import { toAnchor } from "../../cli/docs/sections.js";
-import { findingIds, getDocsCommand } from "../../lib/findings.js";
+import { faultFindingIds, getDocsCommand, loadFindingIds } from "../../lib/findings.js";
 import { outputOf, runInTerminal } from "../support/terminal.js";
 
 const docs = (...args: string[]) => outputOf(runInTerminal(command, args));
@@ -69,6 +69,7 @@ test("every command that the source cites names a page, and exactly one of its h
   const texts = files
     .filter((file) => /\.(tsx?|proto|sh|yaml)$/.test(file))
     .map((file) => readFileSync(file, "utf8"));
+  const findingIds = [...loadFindingIds, ...faultFindingIds];
   const source = [...texts, ...findingIds.map((id) => `"${getDocsCommand(id)}"`)].join("\n");
   // A help text may wrap a command.
   const cited = new Set(source.match(/(?<=mprpc-raft\s+docs\s+)[\w/-]+(\s+[\w-]+)?(?=\\?["`])/g));
