@@ -4,7 +4,8 @@ import { type LoadStatus, type NodeStatus, withDefaults } from "../../proto/node
 import type { StatusDetail } from "../accessPolicy.js";
 import type { LoadMeter } from "../status/loadMeter.js";
 import { redactStatus } from "../status/maintenanceService.js";
-import type { Latency, Point, Stage, StageName } from "./apiTypes.js";
+import type { Finding, Latency, Point, Stage, StageName } from "./apiTypes.js";
+import { pollUntilConfirmed } from "./diagnosis/confirmation.js";
 import { diagnose, type Verdict } from "./diagnosis/diagnosis.js";
 import { FindingLog } from "./findingLog.js";
 import {
@@ -38,6 +39,14 @@ const idlePeriodMs = 30_000;
 const maxPoints = (15 * 60_000) / periodMs;
 const stageNames: readonly StageName[] = ["queue", "disk", "network", "apply"];
 const zeroLatency: Latency = { p50Ms: 0, p99Ms: 0 };
+/** Its timers don't keep the process alive. */
+const background = {
+  now: (): number => performance.now(),
+  setTimer(ms: number, task: () => void): () => void {
+    const timer = setTimeout(task, ms).unref();
+    return () => clearTimeout(timer);
+  },
+};
 
 /** This node's view of the cluster, refreshed by polling all nodes. */
 export class ClusterView {
@@ -51,6 +60,8 @@ export class ClusterView {
   readonly #listeners = new Set<() => void>();
   readonly #findingLog: FindingLog;
   #latest: Observation = { atMs: 0, nodes: [] };
+  /** Those of the last poll. */
+  #findings: readonly Finding[] = [];
   #measuredMs = 0;
   #timer: NodeJS.Timeout | undefined;
   #polling: Promise<Verdict | undefined> | undefined;
@@ -173,17 +184,25 @@ export class ClusterView {
 
   /** Concurrent calls share one poll. Resolves to undefined if the node has stopped or was removed, which makes its peers look silent. */
   #poll(): Promise<Verdict | undefined> {
-    return (this.#polling ??= observe(this.config.replica).then((latest) => {
-      this.#polling = undefined;
-      if (this.#isStopped || this.#isRemoved) return undefined;
-      this.#latest = latest;
-      for (const { id, status } of latest.nodes)
-        if (status?.load) this.adminUrls.set(id, status.load.adminUrl);
-      this.#polledMs = performance.now();
-      const verdict = this.verdict("full");
-      this.#findingLog.record(verdict.findings, this.#polledMs);
-      return verdict;
-    }));
+    const pollOnce = async (): Promise<Observation & Pick<Verdict, "findings">> => {
+      if (this.#isStopped) return { ...this.#latest, findings: [] };
+      const observation = await observe(this.config.replica);
+      return { ...observation, findings: diagnose(observation.nodes, observation.atMs).findings };
+    };
+    return (this.#polling ??= pollUntilConfirmed(background, pollOnce, this.#findings).then(
+      ({ findings, ...latest }) => {
+        this.#findings = findings;
+        this.#polling = undefined;
+        if (this.#isStopped || this.#isRemoved) return undefined;
+        this.#latest = latest;
+        for (const { id, status } of latest.nodes)
+          if (status?.load) this.adminUrls.set(id, status.load.adminUrl);
+        this.#polledMs = performance.now();
+        const verdict = this.verdict("full");
+        this.#findingLog.record(verdict.findings, this.#polledMs);
+        return verdict;
+      },
+    ));
   }
 
   #addPoint(): void {

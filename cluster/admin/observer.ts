@@ -9,7 +9,7 @@ import {
   type NodeStatus,
   type ServerStatus,
 } from "../../proto/nodeStatus.js";
-import { getReason } from "../../rpc/status.js";
+import { getReason, RpcError, RpcStatus } from "../../rpc/status.js";
 import { callUnary } from "../../rpc/stub.js";
 import type { ReplicaServer } from "../replicaServer.js";
 import { probeLinks, requestStatus } from "../status/probeLinks.js";
@@ -63,7 +63,8 @@ export async function withCurrentLeader(
   if (!old?.status || !hasNewerLeader) return observation;
   const status = await fetchStatusWithoutProbes(config, old.id);
   if (status?.role !== "leader") return observation;
-  const leader = { ...old, status: { ...status, links: old.status.links } };
+  // A new leader has not heard from its followers yet, which would make them look stalled.
+  const leader = { ...old, status: { ...status, links: old.status.links, peers: [] } };
   return { ...observation, nodes: observation.nodes.map((node) => (node === old ? leader : node)) };
 }
 
@@ -91,9 +92,22 @@ async function fetchStatus(
     const status =
       id === raft.id
         ? withDefaults({ links: await probeLinks(raft), ...config.status })
-        : toStatus(await requestStatus(raft, id, via));
+        : toStatus(await unlessSilent(requestStatus(raft, id, via), raft.probe(via)));
     return { id, address, status, problem: null, ...measureClock(status, sentMs) };
   } catch (error) {
     return { id, address, status: null, problem: getErrorMessage(error), reason: getReason(error) };
   }
+}
+
+/** A status may take twice as long as a probe, because it includes the peer's own probes. The probe detects silence sooner. */
+async function unlessSilent<Reply>(
+  reply: Promise<Reply>,
+  probe: Promise<Error | null> | undefined,
+): Promise<Reply> {
+  const silence = Promise.resolve(probe).then((error) =>
+    error instanceof RpcError && error.status === RpcStatus.DEADLINE_EXCEEDED
+      ? Promise.reject(error)
+      : reply,
+  );
+  return Promise.race([reply, silence]);
 }

@@ -9,7 +9,8 @@ export async function probeLinks(
   raft: Raft,
 ): Promise<mprpc.maintenance.v1.LinkStatus.$Properties[]> {
   const links = raft.members.members.map(async ({ id }) => {
-    const error = await raft.probe(id);
+    let error = await raft.probe(id);
+    if (mayHaveBeenDead(error)) error = await raft.probe(id);
     if (error === undefined) return [];
     const { reason = "", context = {} } = error instanceof RpcError ? error : {};
     return [{ nodeId: id, problem: error?.message ?? "", reason, context }];
@@ -34,5 +35,16 @@ export async function requestStatus(
   const request = { probePeers: true, forwardTo: isDirect ? null : member };
   // Allow one probe timeout for the probes and one for each hop.
   const timeoutMs = probeTimeoutMs * (isDirect ? 2 : 3);
-  return callUnary(channel, MaintenanceMethods.Status, request, { timeoutMs });
+  const call = () => callUnary(channel, MaintenanceMethods.Status, request, { timeoutMs });
+  return call().catch((error: unknown) =>
+    mayHaveBeenDead(error) ? call() : Promise.reject(error),
+  );
+}
+
+/**
+ * A peer closes the connection of a node that is frozen, and that node learns of it only from its next call. Only a failure
+ * on a new connection says something about the peer.
+ */
+function mayHaveBeenDead(error: unknown): boolean {
+  return error instanceof RpcError && error.status === RpcStatus.UNAVAILABLE;
 }
