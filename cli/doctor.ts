@@ -2,9 +2,10 @@
 
 import { getInternals, type Clerk, type ClerkSettings, type NodeStatus } from "../clerk/clerk.js";
 import type { Finding } from "../cluster/admin/apiTypes.js";
+import { pollUntilConfirmed } from "../cluster/admin/diagnosis/confirmation.js";
 import { diagnose, type Verdict } from "../cluster/admin/diagnosis/diagnosis.js";
 import { readJobOverview, type ReadRanges } from "../kvserver/api/admin/jobOverview.js";
-import { getQueueCommand } from "../kvserver/api/admin/queueCommand.js";
+import { getFailingJobsCommand, getQueueCommand } from "../kvserver/api/admin/queueCommand.js";
 import type { JobName, JobOverview, QueueView } from "../kvserver/api/admin/storeApiTypes.js";
 import { formatDuration } from "../lib/duration.js";
 import { getErrorLine } from "../lib/errorLine.js";
@@ -28,9 +29,9 @@ computed from the working links.
   warning    the cluster is at risk of an outage
   notice     not urgent
 
-If you may read all keys, it also mentions paused queues, dead letters, jobs
-without a worker and failed cron jobs. These notes do not affect the verdict or
-the exit code.`;
+If you may read all keys, it also mentions paused queues, failing jobs, dead
+letters, jobs without a worker and failed cron jobs. These notes do not affect
+the verdict or the exit code.`;
 
 const notes = `Exit codes: 0 healthy, or only notices; 1 warnings or critical problems; 2 usage
 error.`;
@@ -55,8 +56,11 @@ export function doctorCommand(settings: ClerkSettings): Command<typeof flags> {
     flags,
     run(values, _operands, terminal) {
       return withClerk(values, terminal, settings, async (clerk) => {
-        const nodes = await clerk.status({ ...parseTimeout(values), probe: true });
-        const verdict = diagnose(nodes, Date.now());
+        const { environment } = getInternals(clerk).calls;
+        const { nodes, ...verdict } = await pollUntilConfirmed(environment, async () => {
+          const polled = await clerk.status({ ...parseTimeout(values), probe: true });
+          return { nodes: polled, ...diagnose(polled, Date.now()) };
+        });
         const jobNotes = await readJobNotes(clerk, nodes, values);
         const text =
           values.json === true
@@ -117,8 +121,17 @@ function* describeQueue(queue: QueueView, connection: readonly string[]): Genera
     yield `Queue ${quote(queue)} has ${backlog} and no worker`;
   }
   const [job] = failures.jobs;
-  if (job !== undefined)
-    yield `Job "${job.id}" of queue ${quote(queue)} waits for a retry: ${getErrorLine(job.error)}`;
+  if (job !== undefined) {
+    const state = job.state === "active" ? "is being retried" : "waits for a retry";
+    yield `Job "${job.id}" of queue ${quote(queue)} ${state}: ${getErrorLine(job.error)}`;
+  }
+  const failing = failures.lost + failures.failing;
+  if (failing > 1 || !failures.isComplete) {
+    const found = `${failing} failing job${failing === 1 ? "" : "s"}`;
+    const scope = failures.isComplete ? "" : ` among the ${failures.checked} that were checked`;
+    const list = formatLocalCommand(getFailingJobsCommand(queue), connection);
+    yield `Queue ${quote(queue)} has ${found}${scope}. To list all: ${list}`;
+  }
   if (dead > 0)
     yield `Queue ${quote(queue)} has ${dead} dead letter${dead === 1 ? "" : "s"}${advise("See", "dead")}`;
 }

@@ -17,6 +17,7 @@ const defaultLimit = 20;
 
 const flags = {
   "--state <state>": "only the jobs that are active, waiting, delayed or dead",
+  "--failing": "only the jobs that have failed at least once, with their last error",
   "--limit <count>": `the maximum number of jobs of each state (default ${defaultLimit})`,
   "--all": "all jobs that the command applies to, instead of an ID or a limit",
   "--for <time>": "resume after this time, in ms, s, m, h or d, such as 15m (default: never)",
@@ -36,7 +37,7 @@ const subcommands = {
   jobs: {
     operands: "<name>",
     description: "list the jobs, and the process that runs each active one",
-    flags: ["state", "limit", "all"],
+    flags: ["state", "failing", "limit", "all"],
   },
   show: { operands: "<name> <id>", description: "show a job, with its message and last error" },
   cancel: {
@@ -114,7 +115,7 @@ function parseAction(
       return resume;
     case "jobs": {
       const [states, limit] = [parseStates(values.state), parseLimit(values)];
-      return (target) => printJobs(target, states, limit);
+      return (target) => printJobs(target, states, limit, values.failing === true);
     }
     case "show":
       return (target) => printJob(target, id!);

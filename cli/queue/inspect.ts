@@ -29,6 +29,7 @@ const jobHeading = [
   "PID",
   "MESSAGE",
 ];
+const failureHeading = ["ID", "STATE", "ATTEMPTS", "MESSAGE", "ERROR"];
 const maxMessageLength = 60;
 const rowsPerPage = 256;
 
@@ -50,6 +51,7 @@ export async function printJobs(
   target: Target,
   states: readonly JobState[],
   limit: number,
+  onlyFailing: boolean,
 ): Promise<void> {
   const { queue, name, json, terminal } = target;
   const counts = await queue.counts();
@@ -57,17 +59,19 @@ export async function printJobs(
   if (!exists(counts)) notes.push(describeMissingQueue(name));
   if (counts.paused) notes.push(`queue "${name}" is ${describePause(counts)}`);
 
-  const table = json ? undefined : new StreamingTable(terminal, jobHeading);
+  const [heading, format] = onlyFailing ? [failureHeading, toFailureRow] : [jobHeading, toRow];
+  const table = json ? undefined : new StreamingTable(terminal, heading);
   for (const state of states) {
     let shown = 0;
     for await (const info of queue.jobs(state)) {
+      if (onlyFailing && info.error === undefined) continue;
       if (shown++ === limit) {
-        const total = Math.max(counts[state], shown);
+        const total = onlyFailing ? "the failing" : Math.max(counts[state], shown);
         notes.push(`showing ${limit} of ${total} ${state} jobs; for more, pass --limit or --all`);
         break;
       }
       const job = { ...info, state };
-      await (table ? table.add(toRow(job)) : terminal.writeOut(formatLines([job])));
+      await (table ? table.add(format(job)) : terminal.writeOut(formatLines([job])));
     }
   }
   await table?.flush();
@@ -78,6 +82,10 @@ function toRow(job: JobStatus): Row {
   const { id, state, priority = "normal", attempts, dueMs, startedMs, worker, message } = job;
   const run = [formatTime(startedMs), worker?.host ?? "-", worker?.pid ?? "-"];
   return [id, state, priority, attempts, formatTime(dueMs), ...run, abbreviate(message)];
+}
+
+function toFailureRow({ id, state, attempts, message, error }: JobStatus): Row {
+  return [id, state, attempts, abbreviate(message), getErrorLine(error!)];
 }
 
 function abbreviate(message: unknown): string {

@@ -1,6 +1,7 @@
 /**
  * Keyboard focus on every tab. An element with the attribute `data-list` is one tab stop, and the arrow keys move between
- * its rows, which are its links and summaries. If an update removes the focused element, its nearest neighbor gets the focus.
+ * its rows, which are its links and summaries. If an update removes the focused element, its replacement or else its nearest
+ * neighbor gets the focus.
  */
 
 const rowSteps: Readonly<Record<string, number>> = {
@@ -22,9 +23,9 @@ let standIn: HTMLElement | null = null;
 export function manageFocus(): void {
   addEventListener("focusin", trackFocus);
   addEventListener("keydown", moveFocus);
-  new MutationObserver(() => {
+  new MutationObserver((records) => {
     for (const list of document.querySelectorAll("[data-list]")) renewTabStop(list);
-    restoreFocus();
+    restoreFocus(records.flatMap(({ removedNodes }) => [...removedNodes]));
   }).observe(document.body, { childList: true, subtree: true });
 }
 
@@ -69,11 +70,20 @@ function trackFocus(event: FocusEvent): void {
   if (row) setTabStop(list!, row);
 }
 
-function restoreFocus(): void {
+/** @param removed includes the nodes that were only moved, which also takes the focus from them. */
+function restoreFocus(removed: readonly Node[]): void {
   const [focused] = focusPath;
   const holder = document.activeElement as HTMLElement;
-  if (!focused || isVisible(focused) || ![document.body, focused, standIn].includes(holder)) return;
+  if (!focused || ![document.body, focused, standIn].includes(holder)) return;
+  if (isVisible(focused)) {
+    if (removed.some((node) => node.contains(focused))) focused.focus({ preventScroll: true });
+    return;
+  }
   const ancestor = focusPath.find(isVisible)!;
+  const twins = [...ancestor.querySelectorAll<HTMLElement>("a, button")].filter(
+    (it) => it.isEqualNode(focused) && isVisible(it),
+  );
+  if (twins.length === 1) return twins[0]!.focus({ preventScroll: true });
   const ownList = ancestor.closest("[data-list]");
   const row =
     (ownList && getTabStop(ownList)) ??

@@ -25,6 +25,8 @@ export interface Live {
   readonly isLive: boolean;
   /** True from a late response, as during a password prompt, until one arrives in time, so that a slow node's notice is steady. */
   readonly isSlow: boolean;
+  /** True while the overview is late although health checks are not, as when the browser is asking for a password. */
+  readonly mayPrompt: boolean;
 }
 
 type Update = (change: Partial<Live>) => void;
@@ -35,6 +37,7 @@ const connecting: Live = {
   receivedMs: 0,
   isLive: true,
   isSlow: false,
+  mayPrompt: false,
 };
 
 export const LiveContext = createContext(connecting);
@@ -61,6 +64,7 @@ export function useLive(): Live {
 }
 
 async function follow(token: string | null, signal: AbortSignal, update: Update): Promise<void> {
+  const adminUrls = new Map<string, string>();
   while (!signal.aborted) {
     let isSlow = false;
     const result = await fetchOverview(signal, (change) => {
@@ -74,11 +78,23 @@ async function follow(token: string | null, signal: AbortSignal, update: Update)
       return update({ isLive: false, rejection: `Reload the page to log in: ${error}.` });
     if (overview === null) update({ isLive: false, rejection: isTemporary ? null : error });
     else {
-      update({ overview, receivedMs: Date.now(), isLive: true, isSlow, rejection: null });
+      restoreAdminUrls(overview, adminUrls);
+      const state = { isLive: true, isSlow, mayPrompt: false, rejection: null };
+      update({ ...state, overview, receivedMs: Date.now() });
       if (overview.isAdmitted) confirmLogin();
       else if (token !== null && overview.needsLink) dropToken(token, "node");
     }
     await sleep(pollMs);
+  }
+}
+
+/** A node that has restarted knows a peer's URL only once it has reached that peer, so the page remembers them. */
+function restoreAdminUrls({ clusterId, nodes }: Overview, known: Map<string, string>): void {
+  for (const node of nodes) {
+    const key = `${clusterId} ${node.id}`;
+    const hasResponded = node.version !== "";
+    if (!hasResponded) node.adminUrl ??= known.get(key) || null;
+    known.set(key, node.adminUrl ?? "");
   }
 }
 
@@ -91,10 +107,12 @@ async function fetchOverview(signal: AbortSignal, onLate: Update): Promise<Fetch
   const pending = AbortSignal.any([signal, finished.signal]);
   const waitForSilence = async (): Promise<FetchResult<Overview>> => {
     await sleep(lateMs);
-    // If the page was suspended, the first timer is overdue although the node had no time to respond.
-    await sleep(graceMs);
-    if (!pending.aborted) onLate({});
-    while (!pending.aborted && (await isResponding(pending))) {
+    while (!pending.aborted) {
+      const check = isResponding(pending);
+      // This also waits if the page was suspended, in which case the node has had no time to respond.
+      const [isPrompt] = await Promise.all([Promise.race([check, sleep(graceMs)]), sleep(graceMs)]);
+      if (!pending.aborted) onLate({ mayPrompt: isPrompt === true });
+      if (!(await check)) break;
       if (!pending.aborted) onLate({ isLive: true });
       await sleep(healthCheckMs);
     }

@@ -9,6 +9,7 @@ import { Jobs } from "./jobs/jobs.js";
 import { Keys } from "./keys/keys.js";
 import { useSearchKey } from "./keys/search.js";
 import { knowsCluster, type Live, LiveContext, useLive } from "./live.js";
+import { Contenders } from "./locks/contenders.js";
 import { Locks } from "./locks/locks.js";
 import { LoginNotice, Status } from "./notices.js";
 import { Problem } from "./problem.js";
@@ -35,6 +36,7 @@ function App() {
   // The store's tabs appear once the node has said that it runs the store.
   const tabs = stateMachine === null ? views : views.slice(0, 1);
   const view = isCustom ? "" : route.view;
+  const lock = route.parameters.get("lock");
   useSearchKey();
   const showsStore = views.some(({ name }) => name !== "" && name === view);
   const hasContent = overview !== null && (showsStore || knowsCluster(overview));
@@ -45,7 +47,7 @@ function App() {
         <div class="identity">
           <Icon name="logo" />
           <span>{product}</span>
-          {overview !== null && <b>{getClusterName(overview)}</b>}
+          {overview !== null && <b title={overview.clusterName}>{getClusterName(overview)}</b>}
         </div>
         <nav aria-label="Views">
           {tabs.map(({ name, title }) => (
@@ -83,6 +85,8 @@ function App() {
                 <Keys parameters={route.parameters} />
               ) : view === "jobs" ? (
                 <Jobs />
+              ) : lock !== null ? (
+                <Contenders key={lock} nameBase64={lock} />
               ) : (
                 <Locks isStale={isStale} />
               )}
@@ -98,7 +102,7 @@ function getClusterName({ clusterName, clusterId }: Overview): string {
   return clusterName || (clusterId === "" ? "unnamed cluster" : `cluster ${clusterId.slice(0, 8)}`);
 }
 
-function getTrouble({ overview, isLive, rejection }: Live): Trouble {
+function getTrouble({ overview, isLive, isSlow, mayPrompt, rejection }: Live): Trouble {
   // A node that asks for a login has not failed.
   if (rejection) return null;
   if (overview?.staleCause === "removed") return "warning";
@@ -107,6 +111,7 @@ function getTrouble({ overview, isLive, rejection }: Live): Trouble {
   const { isBrief, leader, verdict, staleCause } = overview;
   const hasDiagnosis = !isBrief || leader === null;
   if (hasDiagnosis && (verdict === "warning" || verdict === "critical")) return verdict;
+  if (isSlow && !mayPrompt) return "warning";
   return staleCause === null || staleCause === "connecting" ? null : "warning";
 }
 

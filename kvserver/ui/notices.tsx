@@ -35,26 +35,33 @@ interface StatusProps {
 
 /** The one statement about the node and its cluster. Only the Health tab shows it while the node's data is current. */
 export function Status({ live, isHealthTab }: StatusProps) {
-  const { overview, isLive, isSlow } = live;
+  const { overview, isLive, isSlow, mayPrompt } = live;
   // A removed node exits, which is no further news.
   if (overview?.staleCause === "removed") return <Removed overview={overview} />;
   if (!isLive) return <Disconnected live={live} />;
   if (overview === null)
     return (
       <Banner severity="notice" headline="Connecting…">
-        {isSlow && <p>{passwordHint}</p>}
+        {mayPrompt && <p>{passwordHint}</p>}
       </Banner>
     );
   const { node, staleCause, sentence } = overview;
   if (isSlow)
     return (
       <Banner severity="warning" headline={`Node ${node} is slow to respond.`}>
-        <p>The data below may be stale. {passwordHint}</p>
+        <p>The data below may be stale. {mayPrompt && passwordHint}</p>
         {isHealthTab && <Diagnosis overview={overview} headline="" />}
         <OtherNodes overview={overview} />
       </Banner>
     );
-  if (staleCause === "connecting") return <Banner severity="notice" headline={sentence} />;
+  if (staleCause === "connecting")
+    return (
+      <Banner severity="notice" headline={sentence}>
+        {overview.nodes.some(({ isSelf, adminUrl }) => !isSelf && adminUrl !== null) && (
+          <OtherNodes overview={overview} />
+        )}
+      </Banner>
+    );
   if (staleCause === null) return isHealthTab ? <Verdict overview={overview} /> : null;
   const isOutage = overview.findings.some(({ id }) => id === "no-leader");
   const headline = isOutage ? sentence : `Node ${node} ${staleCauses[staleCause]}.`;

@@ -15,7 +15,7 @@ import { freePorts } from "../support/freePorts.js";
 import { tempDir } from "../support/tempDir.js";
 import { outputOf, runInTerminal } from "../support/terminal.js";
 
-const dataPaths = ["api/keys", "api/key?key=aw", "api/size", "api/leases", "api/jobs"];
+const dataPaths = ["api/keys", "api/key?key=aw", "api/size", "api/leases", "api/lock", "api/jobs"];
 
 async function startCluster(size = 1, settings = {}) {
   const cluster = await startNodes(size, { adminPort: -1, ...settings });

@@ -3,16 +3,9 @@
  * worker's clock, and also covers workers that don't report a start time.
  */
 
-import {
-  describeRun,
-  getId,
-  getPriority,
-  getWorkerKey,
-  prefixes,
-} from "../../../clerk/recipes/queue/keys.js";
+import { describeRun, getKeys, getWorkerKey, prefixes } from "../../../clerk/recipes/queue/keys.js";
 import { keyAfter, prefixRange, type KvEntry, type RangeRead } from "../../../proto/keyValue.js";
-import { decodeValue, getPosition, toNumber, toText } from "./jobValues.js";
-import { formatKey } from "./keyText.js";
+import { decodeValue, getPosition, join, toJobView, toNumber, toText } from "./jobValues.js";
 import type { ActiveJobView } from "./storeApiTypes.js";
 
 type Read = (
@@ -47,12 +40,12 @@ export class ActiveJobReader {
     for (const { position, entry } of await this.#findOldestClaims(queueKey)) {
       if (!this.#isWithinLimits) break;
       this.#jobsLeft--;
-      const key = Buffer.concat([queueKey, Buffer.from(getWorkerKey(entry.lease))]);
-      const [workerEntry] = (await this.#read({ key })).entries;
+      const get = async (key: string): Promise<KvEntry | undefined> =>
+        (await this.#read({ key: join(queueKey, key) })).entries[0];
+      const workerEntry = await get(getWorkerKey(entry.lease));
       const { startedMs, worker } = describeRun(decodeValue(entry), decodeValue(workerEntry));
       jobs.push({
-        id: formatKey(Buffer.from(getId(position))),
-        priority: getPriority(position),
+        ...toJobView(position, await get(getKeys(position).record)),
         startedMs: toNumber(startedMs),
         host: toText(worker?.host),
         pid: toNumber(worker?.pid),

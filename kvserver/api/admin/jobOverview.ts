@@ -1,24 +1,20 @@
 /**
  * Summarizes the queues and cron jobs of all namespaces, for the admin UI and for `doctor`. Any client may have written
- * their keys, so every value is validated, shortened and escaped. Cron expressions are never evaluated here, because
- * one that matches no date blocks the thread for about a second.
+ * their keys, so every value is validated, shortened and escaped.
  */
 
 import { getQueueName } from "../../../clerk/locks/waitQueue.js";
 import { cronPrefix, type CronRecord } from "../../../clerk/recipes/cronKeys.js";
 import {
-  getId,
   getKeys,
   getDelayedRanges,
   getDueRanges,
   getLanes,
-  getPriority,
   getTime,
   pauseKey,
   prefixes,
   priorities,
   queuesPrefix,
-  type JobRecord,
 } from "../../../clerk/recipes/queue/keys.js";
 import {
   countersPerLimit,
@@ -50,6 +46,7 @@ import {
   maxErrorLength,
   parseUntrusted,
   toErrorText,
+  toJobView,
   toNumber,
   toText,
 } from "./jobValues.js";
@@ -62,6 +59,7 @@ import type {
   QueueView,
   ScheduleView,
 } from "./storeApiTypes.js";
+import { TickFinder } from "./tickFinder.js";
 
 type ReadResult = Pick<Result, "entries" | "count" | "more">;
 
@@ -114,6 +112,7 @@ class JobScan {
   readonly #readable: KeyRanges;
   readonly #activeJobs: ActiveJobReader;
   readonly #failingJobs: FailingJobReader;
+  readonly #ticks = new TickFinder();
   #work = 0;
   #deadLetterCount = 0;
   #messageBytesLeft: number;
@@ -175,42 +174,35 @@ class JobScan {
     });
     const getPositions = ({ entries }: ReadResult) =>
       entries.flatMap((entry) => getPosition(queue.key, entry) ?? []);
-    const [
-      [pause, started, dead, workers, active],
-      activeNotDue,
-      notDue,
-      due,
-      newestDead,
-      [counters],
-    ] = await this.#readGroups(
-      [
-        { key: join(queue.key, pauseKey), keysOnly: true },
-        { ...prefixRange(join(queue.key, prefixes.started)), keysOnly: true, limit: 1 },
-        count({ prefix: prefixes.dead }),
-        count({ prefix: prefixes.workers }),
-        count({ prefix: prefixes.claims }),
-      ],
-      // A worker whose clock is ahead may have claimed jobs that are not yet due by this node's clock.
-      getDelayedRanges(prefixes.claims, nowMs).map(count),
-      getDelayedRanges(prefixes.due, nowMs).map(count),
-      getDueRanges(prefixes.due, nowMs).map(count),
-      // A dead letter is in the immediate lane of its priority.
-      priorities.map((priority) => ({
-        ...prefixRange(join(queue.key, prefixes.dead, getLanes(priority)[0])),
-        keysOnly: true,
-        limit: maxDeadLettersPerQueue,
-        reverse: true,
-      })),
-      // Only this read returns values. It comes last, because large ones would fill the response.
-      [{ ...prefixRange(join(queue.key, countersPrefix)), limit: maxCountersPerQueue }],
-    );
+    const [[pause, dead, workers, active], activeNotDue, notDue, due, newestDead, [counters]] =
+      await this.#readGroups(
+        [
+          { key: join(queue.key, pauseKey), keysOnly: true },
+          count({ prefix: prefixes.dead }),
+          count({ prefix: prefixes.workers }),
+          count({ prefix: prefixes.claims }),
+        ],
+        // A worker whose clock is ahead may have claimed jobs that are not yet due by this node's clock.
+        getDelayedRanges(prefixes.claims, nowMs).map(count),
+        getDelayedRanges(prefixes.due, nowMs).map(count),
+        getDueRanges(prefixes.due, nowMs).map(count),
+        // A dead letter is in the immediate lane of its priority.
+        priorities.map((priority) => ({
+          ...prefixRange(join(queue.key, prefixes.dead, getLanes(priority)[0])),
+          keysOnly: true,
+          limit: maxDeadLettersPerQueue,
+          reverse: true,
+        })),
+        // Only this read returns values. It comes last, because large ones would fill the response.
+        [{ ...prefixRange(join(queue.key, countersPrefix)), limit: maxCountersPerQueue }],
+      );
     const dueTimes = due.flatMap(getPositions).map(getTime);
     const deadLetters: DeadLetterView[] = [];
     const newestFirst = newestDead.flatMap(getPositions).sort((a, b) => compareTimes(b, a));
     for (const position of newestFirst.slice(0, maxDeadLettersPerQueue))
       if (this.#deadLetterCount++ < maxItems)
         deadLetters.push(await this.#readDeadLetter(queue, position));
-    const mayHaveFailures = started!.entries.length > 0 || sumCounts(notDue) > 0;
+    const hasJobs = sumCounts([...due, ...notDue]) > 0;
     const [paused] = pause!.entries;
     return {
       ...toJobName(queue),
@@ -221,7 +213,7 @@ class JobScan {
       dead: dead!.count,
       workers: workers!.count,
       oldestDueMs: dueTimes.length === 0 ? null : Math.min(...dueTimes),
-      failures: mayHaveFailures ? await this.#failingJobs.find(queue.key, nowMs) : noFailures,
+      failures: hasJobs ? await this.#failingJobs.find(queue.key, nowMs) : noFailures,
       pause: paused ? { leftMs: paused.ttlMs || null } : null,
       limitWindows: sumCounters(queue, counters!.entries),
       activeJobs: active!.count === 0 ? [] : await this.#activeJobs.list(queue.key),
@@ -231,18 +223,16 @@ class JobScan {
 
   async #readDeadLetter(queue: Found, position: string): Promise<DeadLetterView> {
     const [stored] = await this.#read({ key: join(queue.key, getKeys(position).record) });
-    const record = parseUntrusted<JobRecord>(stored!.entries[0]);
-    const error = toErrorText(record.error);
+    const job = toJobView(position, stored!.entries[0]);
     const message = await this.#readMessage(queue, position);
     return {
-      id: formatKey(Buffer.from(getId(position))),
-      priority: getPriority(position),
+      ...job,
       failedMs: getTime(position),
-      attempts: toNumber(record.attempts),
-      error,
       message: message ? formatMessage(message) : null,
       isTruncated:
-        !message || message.length > messageBytesShown || (error ?? "").length >= maxErrorLength,
+        !message ||
+        message.length > messageBytesShown ||
+        (job.error ?? "").length >= maxErrorLength,
     };
   }
 
@@ -269,11 +259,15 @@ class JobScan {
       lastRun?.status === "running" &&
       candidates?.more === false &&
       !candidates.entries.some(({ value }) => Buffer.from(value).toString() === lastRun.runner);
+    const { nowMs } = this.overview;
+    const storedMs = toNumber(nextMs);
+    const isMissed = storedMs !== null && storedMs <= nowMs;
     return {
       ...toJobName(schedule),
       expression: toText(expression),
       timeZone: toText(timeZone),
-      nextMs: toNumber(nextMs),
+      nextMs: isMissed ? await this.#ticks.findAfter(nowMs, expression, timeZone) : storedMs,
+      missedMs: isMissed ? storedMs : null,
       lastMs: toNumber(lastRun?.startedMs),
       status: hasLostRunner ? "interrupted" : toText(lastRun?.status),
       error: toErrorText(lastRun?.error ?? previousError),
@@ -351,7 +345,9 @@ function sumCounters(queue: Found, entries: readonly KvEntry[]): LimitWindowView
     const { windowMs, index } = counter;
     // Shortening the TTL of a full counter raises its version beyond its share.
     const runs = Math.min(entry.version, getShare(max, index));
-    limits.set(windowMs, { windowMs, max, runs: runs + (limits.get(windowMs)?.runs ?? 0) });
+    const sum = limits.get(windowMs) ?? { runs: 0, freesInMs: windowMs };
+    const freesInMs = Math.min(sum.freesInMs, (runs > 0 && entry.ttlMs) || windowMs);
+    limits.set(windowMs, { windowMs, max, runs: sum.runs + runs, freesInMs });
   }
   return [...limits.values()].sort((a, b) => a.windowMs - b.windowMs).slice(0, maxLimitsPerQueue);
 }

@@ -2,31 +2,22 @@ import { isQueueKey } from "../../../clerk/locks/waitQueue.js";
 import { prefixes, queuesPrefix } from "../../../clerk/recipes/queue/keys.js";
 import { toPromise } from "../../../cluster/requestError.js";
 import { toHex, toLatin1 } from "../../../lib/bytes.js";
-import { prefixRange, reservedRange, SortBy, type Range } from "../../../proto/keyValue.js";
+import { prefixRange, reservedRange, type Range } from "../../../proto/keyValue.js";
 import { decodeEntries } from "../../../proto/keyValueCodecs.js";
 import { createRead } from "../../../proto/keyValueParts.js";
-import type { RevisionAge } from "../../requests/revisionTimes.js";
 import type { FrontEndParts } from "../../requests/serviceParts.js";
 import { KeyRanges } from "../../state/users/keyRanges.js";
 import type { User } from "../../state/users/users.js";
 import { type LeaseInfo, type LeaseListing } from "../../store.js";
-import { formatRange, formatValue, readRanges, toBase64, type StoreCaller } from "./keyBrowser.js";
+import { oldestFirst, readContenders } from "./contenders.js";
+import { formatRange, readRanges, type StoreCaller } from "./keyBrowser.js";
 import { formatKey } from "./keyText.js";
-import {
-  maxListed,
-  type LeaseList,
-  type LeaseView,
-  type LockHolder,
-  type WatcherView,
-} from "./storeApiTypes.js";
+import { maxListed, type LeaseList, type LeaseView, type WatcherView } from "./storeApiTypes.js";
 
 type Server = Pick<FrontEndParts, "store" | "watches" | "access" | "compactor">;
 
 const query = { maxLeases: maxListed.leases, maxKeysPerLease: maxListed.keysPerLease, stale: true };
 const reserved = new KeyRanges([reservedRange]);
-const holderBytesShown = 200;
-/** An age is reported as a lower bound if its uncertainty exceeds both of these. */
-const [ageToleranceMs, ageToleranceShare] = [5_000, 1 / 8];
 /** The key of a job queue's worker ends in its lease ID, like the key of a lock. */
 const workerKeyPattern = new RegExp(`${queuesPrefix}[^/]+/${prefixes.workers}[^/]+$`);
 
@@ -46,33 +37,24 @@ export async function listLeases(server: Server, caller: StoreCaller): Promise<L
 
 /** Reads the queue of each lock that a lease has joined, because the other contenders' leases may not be listed. */
 async function toLeaseViews(
-  { store, compactor }: Server,
-  { user, controller }: StoreCaller,
+  server: Server,
+  caller: StoreCaller,
   leases: readonly LeaseInfo[],
 ): Promise<LeaseView[]> {
+  const { user, controller } = caller;
   const isLockKey = (key: Uint8Array, id: Uint8Array): boolean =>
     isQueueKey(key, id) &&
     !workerKeyPattern.test(toLatin1(key)) &&
     user.read.includes(getQueue(key));
   const lockKeys = leases.flatMap(({ id, keys }) => keys.filter((key) => isLockKey(key, id)));
   const queues = new Map(lockKeys.map((key) => [getQueueId(key), getQueue(key)]));
-  const oldest = { sortBy: SortBy.createRevision, limit: 1, keysOnly: true, withCount: true };
+  const oldest = { ...oldestFirst, limit: 1 };
   const reads = [...queues.values()].map((range) => ({ ...createRead(), ...range, ...oldest }));
-  const results = reads.length === 0 ? [] : await readRanges(store, controller, reads);
+  const results = reads.length === 0 ? [] : await readRanges(server.store, controller, reads);
   const counts = new Map([...queues.keys()].map((queue, at) => [queue, results[at]!.count]));
   const heads = decodeEntries(results.flatMap(({ chunks }) => chunks));
-  // A sorted read would hold the values of all waiters in memory, so those of the holders are read separately.
-  const valueReads = heads.map(({ key }) => createRead(key));
-  const found = heads.length === 0 ? [] : await readRanges(store, controller, valueReads);
-  const holders = new Map(
-    heads.map(({ key, createRevision }, at) => {
-      const value = decodeEntries(found[at]!.chunks)[0]?.value ?? null;
-      return [
-        toLatin1(key),
-        toHolder(key, value, createRevision, compactor.getAge(createRevision)),
-      ];
-    }),
-  );
+  const contenders = await readContenders(server, caller, heads);
+  const holders = new Map(heads.map(({ key }, at) => [toLatin1(key), contenders[at]!]));
   return leases.map(({ id, owner, ttlMs, leftMs, keys }) => ({
     id: toHex(id),
     owner,
@@ -91,23 +73,6 @@ async function toLeaseViews(
         };
       }),
   }));
-}
-
-function toHolder(
-  key: Uint8Array,
-  value: Uint8Array | null,
-  token: number,
-  { minMs, maxMs }: RevisionAge,
-): LockHolder {
-  const isOlder = maxMs - minMs > Math.max(ageToleranceMs, minMs * ageToleranceShare);
-  const shown = value && formatValue(value, holderBytesShown);
-  return {
-    value: shown?.value ?? null,
-    ...((shown === null || shown.isTruncated) && { keyBase64: toBase64(key) }),
-    token,
-    ageMs: minMs,
-    isOlder,
-  };
 }
 
 function getQueue(lockKey: Uint8Array): Range {

@@ -4,6 +4,10 @@ import { getNamespaceFlag, type CliCommand } from "../../../lib/shellCommand.js"
 import { parseKey } from "./keyText.js";
 import type { JobName } from "./storeApiTypes.js";
 
+export function getFailingJobsCommand(queue: JobName): CliCommand {
+  return getQueueCommand("jobs", queue, { flags: ["--all", "--failing"] });
+}
+
 /** The queue and the ID are those of a `JobOverview`. */
 export function getQueueCommand(
   action: string,

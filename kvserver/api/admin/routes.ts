@@ -3,6 +3,7 @@ import type { HttpCaller } from "../../../cluster/admin/http/httpAuth.js";
 import { dateNow } from "../../../lib/timers.js";
 import { decodeEntries } from "../../../proto/keyValueCodecs.js";
 import type { FrontEndParts } from "../../requests/serviceParts.js";
+import { listContenders } from "./contenders.js";
 import { readJobOverview, type ReadRanges } from "./jobOverview.js";
 import { getKeyView, listKeys, measurePrefix, readRanges, type StoreCaller } from "./keyBrowser.js";
 import { listLeases } from "./leaseViews.js";
@@ -19,6 +20,8 @@ export function extendAdmin(server: FrontEndParts): AdminExtension {
   });
   const routes: AdminExtension["routes"] = {
     "/api/leases": (_, caller) => listLeases(server, identify(caller)),
+    "/api/lock": (query, caller) =>
+      listContenders(server, identify(caller), getBytes(query, "name")),
     "/api/jobs": (_, caller) => listJobs(server, identify(caller)),
     "/api/keys": (query, caller) =>
       listKeys(store, identify(caller), getBytes(query, "prefix"), getBytes(query, "after")),

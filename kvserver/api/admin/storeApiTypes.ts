@@ -8,11 +8,18 @@
  * | `/api/size?prefix=P&after=K` | `PrefixSize` of up to 32,000 keys           |
  * | `/api/key?key=K`             | `KeyView`; 404 if the key has no history    |
  * | `/api/leases`                | `LeaseList`                                 |
+ * | `/api/lock?name=N`           | `ContenderList`; N in base64url             |
  * | `/api/jobs`                  | `JobOverview`                               |
  */
 
 /** A list that has reached its maximum length may be incomplete. */
-export const maxListed = { versions: 50, leases: 1_000, keysPerLease: 20, watchers: 1_000 };
+export const maxListed = {
+  versions: 50,
+  leases: 1_000,
+  keysPerLease: 20,
+  contenders: 100,
+  watchers: 1_000,
+};
 
 /** The keys under a prefix that the user may read. */
 export interface PrefixSize {
@@ -82,23 +89,33 @@ export interface LockView {
   /** Number of contenders after the first. The nodes do not know how many permits a semaphore has. */
   waiting: number;
   /** Null unless the lease is first in the lock's queue. */
-  holder: LockHolder | null;
+  holder: Contender | null;
 }
 
-export interface LockHolder {
+/** A client that holds a lock, or waits for it. */
+export interface Contender {
   /**
-   * The start of the holder's value. A Clerk stores its host name and process ID, or its value in an election. Null if
-   * the holders' values are too large to be read in one request, or if the lock has just been released.
+   * The start of its value. A Clerk stores its host name and process ID, or its value in an election. Null if
+   * the contenders' values are too large to be read in one request, or if the lock has just been released.
    */
   value: string | null;
   /** The key that has the whole value. Present only if `value` is truncated or null. */
   keyBase64?: string;
+  /** The lease ID in hexadecimal. */
+  lease: string;
   /** The fencing token. */
   token: number;
-  /** Time since the holder requested the lock, which includes its wait in the queue. */
+  /** Time since it requested the lock, which includes its wait in the queue. */
   ageMs: number;
   /** True if the age may be much greater, usually because the lock is older than this node's process. */
   isOlder: boolean;
+}
+
+export interface ContenderList {
+  /** In the order of the lock's queue, which starts with its holders. */
+  contenders: Contender[];
+  /** Includes those that were omitted. */
+  count: number;
 }
 
 export interface LeaseView {
@@ -157,25 +174,36 @@ export interface QueueView
   deadLetters: DeadLetterView[];
 }
 
-/** The jobs that wait for another attempt. The search is limited, so the counts are lower bounds. */
-export interface QueueFailures {
-  /** Waiting jobs whose last run was lost. */
-  lost: number;
-  /** Delayed jobs that have failed, among the `checked` that are due first. */
-  failing: number;
-  checked: number;
-  /** The first few: the lost ones, and then the delayed ones by their time. */
-  jobs: FailingJobView[];
-}
-
-export interface FailingJobView {
+/** What is shown of a job in every state. */
+export interface JobView {
   /** In the notation of `formatKey`. */
   id: string;
   priority: JobPriority;
-  attempts: number;
-  /** When its delay ends. Null after a lost run, which has no delay. */
-  nextMs: number | null;
+  /** How many runs have failed or were lost. */
+  attempts: number | null;
+  /** That of the last such run. */
+  error: string | null;
+}
+
+/** The waiting, delayed and active jobs that have an error. */
+export interface QueueFailures {
+  /** Waiting jobs whose last run was lost. */
+  lost: number;
+  /** All others. */
+  failing: number;
+  /** How many jobs were examined. */
+  checked: number;
+  /** False if some jobs were not examined, so that the counts are lower bounds. */
+  isComplete: boolean;
+  /** The first few, starting with the lost ones. */
+  jobs: FailingJobView[];
+}
+
+export interface FailingJobView extends JobView {
   error: string;
+  state: "lost" | "waiting" | "delayed" | "active";
+  /** When its delay ends. Null unless it is delayed. */
+  nextMs: number | null;
 }
 
 export interface PauseView {
@@ -189,25 +217,19 @@ export interface LimitWindowView {
   max: number;
   /** How many runs count toward the limit now. */
   runs: number;
+  /** The time until the first of them no longer count. */
+  freesInMs: number;
 }
 
-export interface ActiveJobView {
-  /** In the notation of `formatKey`. */
-  id: string;
-  priority: JobPriority;
+export interface ActiveJobView extends JobView {
   /** By the worker's clock. */
   startedMs: number | null;
   host: string | null;
   pid: number | null;
 }
 
-export interface DeadLetterView {
-  /** In the notation of `formatKey`. */
-  id: string;
-  priority: JobPriority;
+export interface DeadLetterView extends JobView {
   failedMs: number;
-  attempts: number | null;
-  error: string | null;
   /** The start of the message. Null if it is missing, or was omitted to limit the load. */
   message: string | null;
   /** True if the message or the error is incomplete. */
@@ -217,8 +239,10 @@ export interface DeadLetterView {
 export interface ScheduleView extends JobName {
   expression: string | null;
   timeZone: string | null;
-  /** It is in the past if no process has started that tick. */
+  /** The next tick in the future. Null if the expression has none, or takes too long to evaluate. */
   nextMs: number | null;
+  /** The tick after the last run, if it has passed and no process has started it. */
+  missedMs: number | null;
   /** The start of the last run, which `status` describes. */
   lastMs: number | null;
   status: string | null;

@@ -3,12 +3,14 @@
 import type { ComponentChildren, RenderableProps } from "preact";
 import { formatDuration } from "../../../lib/duration.js";
 import { getErrorLine } from "../../../lib/errorLine.js";
-import { getQueueCommand } from "../../api/admin/queueCommand.js";
+import { getFailingJobsCommand, getQueueCommand } from "../../api/admin/queueCommand.js";
 import type {
   ActiveJobView,
   DeadLetterView,
+  FailingJobView,
   JobName,
   JobPriority,
+  JobView,
   QueueView,
 } from "../../api/admin/storeApiTypes.js";
 import { Card } from "../card.js";
@@ -48,7 +50,7 @@ export function ActiveJobsLink({ queue }: { readonly queue: QueueView }) {
 
 export function ActiveJobs({ queue, nowMs }: QueueProps) {
   const { activeJobs, active } = queue;
-  const render = ({ id, priority, host, pid, startedMs }: ActiveJobView) => (
+  const render = ({ id, priority, attempts, error, host, pid, startedMs }: ActiveJobView) => (
     <details key={id} onToggle={revealCommand}>
       <summary>
         <span class="failed">{id}</span>
@@ -61,12 +63,19 @@ export function ActiveJobs({ queue, nowMs }: QueueProps) {
         <small class="message">
           host {host ?? "unknown"}, process {pid ?? "unknown"}
         </small>
+        {error !== null && (
+          <small class="message">
+            Last error: <span class="trouble">{getErrorLine(error)}</span> ·{" "}
+            {formatAttempts(attempts)}
+          </small>
+        )}
       </summary>
       <p class="quiet">
         The run fails at its worker's <code>timeoutMs</code>, which is an hour by default. To abort
         and delete the job now:
         <Command {...getQueueCommand("cancel", queue, { id, flags: ["--force"] })} />
       </p>
+      {error !== null && <Stack error={error} />}
     </details>
   );
   return (
@@ -98,48 +107,69 @@ export function FailingJobs({
       key: JSON.stringify([queue.namespace, queue.name, job.id]),
     })),
   );
-  const render = ({
-    key,
-    queue,
-    id,
-    priority,
-    attempts,
-    nextMs,
-    error,
-  }: (typeof items)[number]) => (
+  const render = ({ key, queue, ...job }: (typeof items)[number]) => (
     <Failure
       key={key}
-      title={id}
-      badge={describePriority(priority)}
-      error={error}
+      title={job.id}
+      badge={describePriority(job.priority)}
+      error={job.error}
       detail={
         <small class="message">
-          {getTitle(queue)} · {counted(attempts, "attempt")} ·{" "}
-          {nextMs === null ? "waiting" : `next in ${formatDuration(nextMs - nowMs)}`}
+          {getTitle(queue)} · {formatAttempts(job.attempts)} · {describeState(job, queue, nowMs)}
         </small>
       }
     >
-      {nextMs === null ? (
+      {job.nextMs === null ? (
         <p class="quiet">
-          If the handler blocks the event loop, raise the worker's <code>ttlMs</code>, or use a
-          worker thread. To print the job:
-          <Command {...getQueueCommand("show", queue, { id })} />
+          {job.state === "lost" && (
+            <>
+              If the handler blocks the event loop, raise the worker's <code>ttlMs</code>, or use a
+              worker thread.{" "}
+            </>
+          )}
+          To print the job:
+          <Command {...getQueueCommand("show", queue, { id: job.id })} />
         </p>
       ) : (
         <p class="quiet">
-          Its next attempt is due <Time atMs={nextMs}>in {formatDuration(nextMs - nowMs)}</Time>. To
-          retry it now:
-          <Command {...getQueueCommand("promote", queue, { id })} />
+          Its next attempt is due{" "}
+          <Time atMs={job.nextMs}>in {formatDuration(job.nextMs - nowMs)}</Time>. To retry it now:
+          <Command {...getQueueCommand("promote", queue, { id: job.id })} />
         </p>
       )}
     </Failure>
   );
   return (
-    <Card title="Failing jobs" note="the first few of each queue">
+    <Card title="Failing jobs">
       <div data-list>
         <PausedList items={items} getId={({ key }) => key} render={render} />
       </div>
+      {queues.map((queue) => (
+        <OmittedFailures key={getTitle(queue)} queue={queue} />
+      ))}
     </Card>
+  );
+}
+
+function describeState({ state, nextMs }: FailingJobView, queue: QueueView, nowMs: number): string {
+  if (state === "active") return "running again";
+  if (nextMs !== null) return `next in ${formatDuration(nextMs - nowMs)}`;
+  return queue.pause === null ? "waiting" : "waiting in a paused queue";
+}
+
+function OmittedFailures({ queue }: { readonly queue: QueueView }) {
+  const { lost, failing, checked, isComplete, jobs } = queue.failures;
+  const total = queue.waiting + queue.delayed + queue.active;
+  const notes = [
+    lost + failing > jobs.length && `showing ${jobs.length} of ${count(lost + failing)}`,
+    !isComplete && `only ${count(checked)} of ${count(total)} jobs were checked for errors`,
+  ].filter(Boolean);
+  if (notes.length === 0) return null;
+  return (
+    <p class="quiet">
+      {getTitle(queue)}: {notes.join(", and ")}. To list all that are failing:
+      <Command {...getFailingJobsCommand(queue)} />
+    </p>
   );
 }
 
@@ -159,11 +189,15 @@ export function DeadLetters({ queue, nowMs }: QueueProps) {
       title={id}
       badge={describePriority(priority)}
       error={error ?? "(corrupt record)"}
-      detail={message && <code class="message">{message}</code>}
+      detail={
+        <>
+          {message && <code class="message">{message}</code>}
+          <small class="line">{formatAttempts(attempts)}</small>
+        </>
+      }
     >
       <p class="quiet">
-        It failed <Time atMs={failedMs}>{formatDuration(nowMs - failedMs)} ago</Time>, in attempt{" "}
-        {count(attempts)}. To retry it:
+        It failed <Time atMs={failedMs}>{formatDuration(nowMs - failedMs)} ago</Time>. To retry it:
         <Command {...getQueueCommand("retry", queue, { id })} />
       </p>
       {isTruncated && (
@@ -195,7 +229,7 @@ interface FailureProps {
   readonly detail?: ComponentChildren;
 }
 
-/** Shows the first line of an error, and expands to its stack. */
+/** Shows an error in one line, and expands to its stack. */
 export function Failure({ title, badge, error, detail, children }: RenderableProps<FailureProps>) {
   return (
     <details onToggle={revealCommand}>
@@ -205,15 +239,33 @@ export function Failure({ title, badge, error, detail, children }: RenderablePro
         {detail}
       </summary>
       {children}
-      <div class="value">
-        <pre tabIndex={0}>{error}</pre>
-      </div>
+      <Stack error={error} />
     </details>
   );
 }
 
+function Stack({ error }: { readonly error: string }) {
+  return (
+    <div class="value">
+      <pre tabIndex={0}>{error}</pre>
+    </div>
+  );
+}
+
+function formatAttempts(attempts: JobView["attempts"]): string {
+  return attempts === null ? "unknown attempts" : counted(attempts, "attempt");
+}
+
 function describePriority(priority: JobPriority): string | false {
   return priority !== "normal" && `${priority} priority`;
+}
+
+export function Warning({ text }: { readonly text: string }) {
+  return (
+    <div>
+      <span class="badge warning">{text}</span>
+    </div>
+  );
 }
 
 function Badge({ text }: { readonly text: string | false }) {

@@ -1,6 +1,6 @@
 import { formatDuration, formatExactDuration } from "../../../lib/duration.js";
 import { getQueueCommand } from "../../api/admin/queueCommand.js";
-import type { JobOverview, QueueView, ScheduleView } from "../../api/admin/storeApiTypes.js";
+import type { JobOverview, LimitWindowView, QueueView } from "../../api/admin/storeApiTypes.js";
 import { usePolled } from "../api.js";
 import { Card } from "../card.js";
 import { Command } from "../command.js";
@@ -14,13 +14,12 @@ import {
   ActiveJobsLink,
   DeadLetters,
   FailingJobs,
-  Failure,
   getTitle,
+  Warning,
 } from "./jobLists.js";
+import { Schedules } from "./schedules.js";
 
 const pollMs = 5000;
-/** Allows for the time that it takes to start a tick, and for clock skew. */
-const overdueAfterMs = 10_000;
 
 export function Jobs() {
   const { value, error } = usePolled<JobOverview>("api/jobs", pollMs);
@@ -34,7 +33,14 @@ export function Jobs() {
     <div class="stack jobs">
       {status}
       {!showsAll && <p class="quiet">Only the queues and schedules that you may read are shown.</p>}
-      {isTruncated && <p class="trouble">The lists were truncated to limit the node's load.</p>}
+      {isTruncated && (
+        <p class="trouble">
+          The lists were truncated to limit the node's load. To list all, and to name the other
+          namespaces:
+          <Command words={["queue", "list"]} />
+          <Command words={["cron"]} />
+        </p>
+      )}
       <Card title="Queues">
         <div data-list>
           <Table
@@ -44,7 +50,7 @@ export function Jobs() {
           />
         </div>
       </Card>
-      {queues.some(({ failures }) => failures.jobs.length > 0) && (
+      {queues.some(({ failures }) => failures.jobs.length > 0 || !failures.isComplete) && (
         <FailingJobs queues={queues} nowMs={nowMs} />
       )}
       {queues.some(({ pause }) => pause !== null) && (
@@ -56,32 +62,7 @@ export function Jobs() {
           </div>
         </Card>
       )}
-      <Card title="Schedules">
-        <Table
-          columns={["Name", "Schedule", "Last run", "Result", "Next run"]}
-          ifEmpty={isComplete ? "No cron jobs." : "None to show."}
-          rows={schedules.map((schedule) => toScheduleRow(schedule, nowMs))}
-        />
-        <div data-list>
-          {schedules.map(
-            (it) =>
-              it.error && (
-                <Failure
-                  key={getTitle(it)}
-                  title={getTitle(it)}
-                  badge={it.status !== "failed" && "previous run"}
-                  error={it.error}
-                />
-              ),
-          )}
-        </div>
-        {schedules.length > 0 && (
-          <p class="quiet">
-            The store can't tell whether a process will start the next run. A run that none has
-            started is marked as late.
-          </p>
-        )}
-      </Card>
+      <Schedules schedules={schedules} nowMs={nowMs} isComplete={isComplete} />
       {withDeadLetters.length > 0 && (
         <div class="stack" data-list>
           {withDeadLetters.map((it) => (
@@ -99,14 +80,13 @@ export function Jobs() {
 
 function toQueueRow(queue: QueueView, nowMs: number) {
   const { workers, waiting, oldestDueMs, active, delayed, dead, pause, limitWindows } = queue;
-  const { lost, failing, checked } = queue.failures;
+  const { lost, failing } = queue.failures;
   const cells = [
     <>
       {getTitle(queue)} {pause && <span class="badge warning">paused</span>}
-      {limitWindows.map(({ runs, max, windowMs }) => (
-        <small key={windowMs} class="line">
-          Rate limit: {count(runs)} of {counted(max, "run")} per {formatExactDuration(windowMs)}
-        </small>
+      {failing > 0 && <Warning text={`${count(failing)} failing`} />}
+      {limitWindows.map((it) => (
+        <Limit key={it.windowMs} limit={it} hasBacklog={waiting > 0 && pause === null} />
       ))}
     </>,
     <span class={workers === 0 && waiting > 0 && pause === null ? "badge warning" : ""}>
@@ -122,21 +102,34 @@ function toQueueRow(queue: QueueView, nowMs: number) {
       <Time atMs={oldestDueMs}>{formatDuration(nowMs - oldestDueMs)}</Time>
     ),
     active === 0 ? count(active) : <ActiveJobsLink queue={queue} />,
-    <>
-      {count(delayed)}
-      {failing > 0 && <Warning text={`${count(failing)} failing`} />}
-      {checked < delayed && <small class="line">{count(checked)} checked for errors</small>}
-    </>,
+    count(delayed),
     <span class={dead > 0 ? "badge critical" : ""}>{count(dead)}</span>,
   ];
   return { key: getTitle(queue), cells };
 }
 
-function Warning({ text }: { readonly text: string }) {
+function Limit({
+  limit,
+  hasBacklog,
+}: {
+  readonly limit: LimitWindowView;
+  readonly hasBacklog: boolean;
+}) {
+  const { runs, max, windowMs, freesInMs } = limit;
+  const isHolding = hasBacklog && runs >= max;
   return (
-    <div>
-      <span class="badge warning">{text}</span>
-    </div>
+    <>
+      {isHolding && <Warning text="at its limit" />}
+      <small class="line">
+        Rate limit: {count(runs)} of {counted(max, "run")} per {formatExactDuration(windowMs)}
+      </small>
+      {isHolding && (
+        <small class="line">
+          The next job can start in {formatDuration(freesInMs)}. The workers set this{" "}
+          <code>limit</code>.
+        </small>
+      )}
+    </>
   );
 }
 
@@ -156,24 +149,4 @@ function Pause({ queue }: { readonly queue: QueueView }) {
       <Command {...getQueueCommand("resume", queue)} />
     </p>
   );
-}
-
-function toScheduleRow(schedule: ScheduleView, nowMs: number) {
-  const { expression, timeZone, lastMs, status, nextMs } = schedule;
-  const hasFailed = status === "failed" || status === "interrupted";
-  const cells = [
-    getTitle(schedule),
-    <>
-      <code>{expression ?? "(corrupt record)"}</code> <small>{timeZone}</small>
-    </>,
-    lastMs === null ? "–" : <Time atMs={lastMs}>{formatDuration(nowMs - lastMs)} ago</Time>,
-    <span class={hasFailed ? "badge critical" : ""}>{status ?? "–"}</span>,
-    nextMs === null ? "–" : <Time atMs={nextMs}>{formatNextRun(nextMs - nowMs)}</Time>,
-  ];
-  return { key: getTitle(schedule), cells };
-}
-
-function formatNextRun(leftMs: number) {
-  if (leftMs > -overdueAfterMs) return `in ${formatDuration(leftMs)}`;
-  return <span class="badge warning">{formatDuration(-leftMs)} late</span>;
 }

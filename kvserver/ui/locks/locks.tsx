@@ -1,12 +1,8 @@
-import { formatDuration, formatExactDuration } from "../../../lib/duration.js";
-import {
-  maxListed,
-  type LeaseList,
-  type LeaseView,
-  type LockHolder,
-} from "../../api/admin/storeApiTypes.js";
+import { formatExactDuration } from "../../../lib/duration.js";
+import { maxListed, type LeaseList, type LeaseView } from "../../api/admin/storeApiTypes.js";
 import { usePolled } from "../api.js";
 import { Card } from "../card.js";
+import { Command } from "../command.js";
 import { count, counted } from "../format.js";
 import { encodeKey } from "../keys/base64.js";
 import { useSavedScroll } from "../place.js";
@@ -14,6 +10,7 @@ import { RequestStatus } from "../requestFailure.js";
 import { linkTo } from "../route.js";
 import { Table } from "../table.js";
 import { TimeLeft } from "../time.js";
+import { ContenderName, formatAge } from "./contenders.js";
 
 const pollMs = 2000;
 
@@ -48,11 +45,13 @@ export function Locks({ isStale }: { readonly isStale: boolean }) {
       {value.omittedCount > 0 && (
         <p class="trouble">
           {`Only the oldest leases are shown: ${count(value.omittedCount)} are omitted and may hold locks.`}
+          <ListLocks />
         </p>
       )}
       {mayOmitKeys && (
         <p class="quiet">
           {`Only ${maxListed.keysPerLease} keys of each lease are examined, so keys and locks may be missing.`}
+          {value.omittedCount === 0 && <ListLocks />}
         </p>
       )}
       <Card
@@ -69,20 +68,12 @@ export function Locks({ isStale }: { readonly isStale: boolean }) {
               key: name,
               cells: [
                 <code>{name}</code>,
-                <>
-                  {describeHolder(name, holder)}
-                  {holder.keyBase64 && (
-                    <a class="line" href={linkTo("keys", { key: holder.keyBase64 })}>
-                      Show the whole value
-                    </a>
-                  )}
-                  <small class="line">lease {lease.id}</small>
-                </>,
+                <ContenderName lock={name} contender={holder} />,
                 ...getOwnerCell(lease),
-                `${holder.isOlder ? "≥ " : ""}${formatDuration(holder.ageMs)}`,
+                formatAge(holder),
                 <a
-                  href={linkTo("keys", { prefix: encodeKey(`${name}/`) })}
-                  aria-label={`Show the keys of ${counted(waiting + 1, "contender")}`}
+                  href={linkTo("locks", { lock: encodeKey(name) })}
+                  aria-label={`Show ${counted(waiting + 1, "contender")}`}
                 >
                   {count(waiting + 1)}
                 </a>,
@@ -122,10 +113,15 @@ export function Locks({ isStale }: { readonly isStale: boolean }) {
   );
 }
 
-/** A Clerk stores "HOST PID" in the key of a lock. etcd's clients store nothing, and a candidate stores any value. */
-function describeHolder(name: string, { value }: LockHolder): string {
-  if (value === null) return "(not loaded)";
-  return name.includes("locks/") ? value.replace(/^(\S+) (\d+)$/, "$1, PID $2") : value;
+function ListLocks() {
+  return (
+    <>
+      {" "}
+      To list the keys of all locks, run this, with a lock's namespace before <code>locks/</code> if
+      it has one:
+      <Command words={["kv", "list", ".mprpc/locks/"]} />
+    </>
+  );
 }
 
 function mayHaveMoreKeys({ keys, locks }: LeaseView): boolean {

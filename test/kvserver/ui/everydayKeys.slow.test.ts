@@ -1,3 +1,4 @@
+import { hostname } from "node:os";
 import type { Browser, Page } from "playwright-core";
 import { afterAll, afterEach, beforeAll, describe, expect, test } from "vitest";
 import type { Clerk } from "../../../clerk/index.js";
@@ -169,16 +170,36 @@ describe.skipIf(chromiumPath === null)("everyday work with keys and locks", () =
     expect(await row.locator('[data-column="Contenders"]').allInnerTexts()).toEqual(["3"]);
   });
 
-  test("a lock links to the keys of its contenders, and of no other lock", async () => {
+  test("a lock links to its contenders in the order of its queue, and to no others", async () => {
     const name = "a\\x0a b ";
-    for (const each of [name, name, `${name}2`])
-      await cluster.clerk().namespace("app/").lock(each, { permits: 2 });
-    const page = await open("locks");
+    const tokens = [];
+    for (const each of [name, name, name, name, `${name}2`])
+      tokens.push((await cluster.clerk().namespace("app/").lock(each, { permits: 4 })).token);
+    const page = await open("locks", 320);
     const row = page.getByRole("row").filter({ hasText: /app\/locks\/a.*x20/ });
-    await row.getByRole("link", { name: "2 contenders" }).click();
-    await page.locator(".rows a").first().click();
-    await page.getByText("Lease", { exact: true }).waitFor();
-    expect(await page.locator(".rows a").count()).toBe(2);
+    await row.getByRole("link", { name: "4 contenders" }).click();
+    const card = page.getByRole("region", { name: "Contenders" });
+    const getColumn = (column: string) => card.locator(`[data-column="${column}"]`).allInnerTexts();
+    await card.locator("table").waitFor();
+    expect(await getColumn("Token")).toEqual(
+      tokens.slice(0, 4).map((it) => it.toLocaleString("en")),
+    );
+    expect(await getColumn("Place")).toEqual(["1 holder", "2", "3", "4"]);
+    for (const text of await getColumn("Contender"))
+      expect(text).toContain(`${hostname()}, PID ${process.pid}`);
+    expect(await page.evaluate("document.documentElement.scrollWidth")).toBe(320);
+  });
+
+  test("lists of locks and contenders that are cut give the command for the rest", async () => {
+    const lease = await clerk.lease({ ttlMs: 600_000 });
+    for (const key of numbered(".mprpc/locks/crowded/", 120)) await clerk.put(key, "", { lease });
+    const lists = [`locks?lock=${base64(".mprpc/locks/crowded")}`, "locks"];
+    for (const [at, text] of ["Showing 100 of 120", "locks may be missing"].entries()) {
+      const note = (await open(lists[at]!)).locator("p", { hasText: text });
+      const listed = await paste(await note.locator(".command").innerText());
+      expect(listed.match(/locks\/crowded\//g)).toHaveLength(120);
+    }
+    await lease.revoke();
   });
 
   test("a holder's truncated value links to the whole one", async () => {

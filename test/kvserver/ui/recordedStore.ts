@@ -112,7 +112,7 @@ export function jobs(nowMs: number): JobOverview {
     namespace: "",
     name: "mail",
     oldestDueMs: nowMs - 600_000,
-    failures: { lost: 0, failing: 0, checked: 3, jobs: [] },
+    failures: { lost: 0, failing: 0, checked: 203, isComplete: true, jobs: [] },
     pause: null,
     limitWindows: [],
     activeJobs: [],
@@ -136,7 +136,13 @@ export function leases(nowMs: number): LeaseList {
           {
             name: "locks/nightly-report",
             waiting: 0,
-            holder: { value: "", token: 17_950_204, ageMs: 7_300_000, isOlder: true },
+            holder: {
+              value: "",
+              lease: "5f3a91c07d2e44b8",
+              token: 17_950_204,
+              ageMs: 7_300_000,
+              isOlder: true,
+            },
           },
         ],
       },
@@ -151,7 +157,13 @@ export function leases(nowMs: number): LeaseList {
           {
             name: "locks/import",
             waiting: 3,
-            holder: { value: "worker-2 4711", token: 18_203_977, ageMs: 200_000, isOlder: false },
+            holder: {
+              value: "worker-2 4711",
+              lease: "0b77e2a1935cf06d",
+              token: 18_203_977,
+              ageMs: 200_000,
+              isOlder: false,
+            },
           },
         ],
       },

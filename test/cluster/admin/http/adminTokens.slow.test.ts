@@ -66,7 +66,14 @@ it.each([
   ["a local process", () => "", 403, 200],
 ])("what %s may read", async (_name, getCredential, ofKeys, ofMetrics) => {
   const credential = await getCredential();
-  for (const path of ["/api/keys", "/api/key?key=aw", "/api/size", "/api/leases", "/api/jobs"])
+  for (const path of [
+    "/api/keys",
+    "/api/key?key=aw",
+    "/api/size",
+    "/api/leases",
+    "/api/lock",
+    "/api/jobs",
+  ])
     expect([path, await getStatus(path, credential)]).toEqual([path, ofKeys]);
   expect(await getStatus("/metrics", credential)).toBe(ofMetrics);
 });

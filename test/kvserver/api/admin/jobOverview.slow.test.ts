@@ -20,7 +20,12 @@ import { formatCliCommand } from "../../../../lib/shellCommand.js";
 import { AccessMethods } from "../../../../proto/index.js";
 import { getAdminLink, toAuthorization } from "../../../support/adminLink.js";
 import { bytes } from "../../../support/bytes.js";
-import { eventually, waitForDiagnosis, waitTimeoutMs } from "../../../support/eventually.js";
+import {
+  eventually,
+  patiently,
+  waitForDiagnosis,
+  waitTimeoutMs,
+} from "../../../support/eventually.js";
 import { closeAfterTest, startNodes } from "../../../support/fixtures.js";
 import { outputOf, runInTerminal } from "../../../support/terminal.js";
 import { Meter } from "../../../system/security/cost/meter.js";
@@ -68,7 +73,7 @@ async function addClaim(clerk: Namespace, name: string, id: string, claim: strin
 }
 
 const addMany = (addOne: (at: number) => unknown) =>
-  Promise.all(Array.from({ length: 150 }, (_, at) => addOne(at)));
+  Promise.all(Array.from({ length: 600 }, (_, at) => addOne(at)));
 
 test("agrees with the recipes' own readers", async () => {
   const { clerk, read } = await start();
@@ -131,9 +136,17 @@ test("counts the jobs of every priority, and finds the oldest and the next", asy
         JSON.stringify({ position, attempts: 1, losses: 0, error: priority }),
       );
     }
-  const jobs = ["low", "high", "normal"].map((priority) => ({ priority, error: priority }));
+  const jobs = ["high", "high", "normal", "normal", "low"].map((it) => ({
+    priority: it,
+    error: it,
+  }));
   expect((await read()).queues).toMatchObject([
-    { waiting: 6, delayed: 3, oldestDueMs: 5, failures: { failing: 3, checked: 3, jobs } },
+    {
+      waiting: 6,
+      delayed: 3,
+      oldestDueMs: 5,
+      failures: { failing: 9, checked: 9, isComplete: true, jobs },
+    },
   ]);
 });
 
@@ -154,11 +167,20 @@ test("limits the search for failing jobs, and takes no active job for a lost one
     add("b", at + 1, "failed", "claim", ...(at < 80 ? [] : ["started" as const])),
   );
   await add("b", 0, "failed", "started");
-  await addMany((at) => add("c", at, "x".repeat(60_000)));
+  for (let at = 0; at < 150; at++) await add("c", at, "x".repeat(60_000));
   const { queues, isTruncated } = await read();
   const [a, b, c] = queues.map(({ failures }) => failures);
-  expect(a).toMatchObject({ lost: 0, failing: 100, checked: 100, jobs: { length: 5 } });
-  expect(b).toMatchObject({ lost: 1, failing: 0, jobs: [{ id: "0", attempts: 2, nextMs: null }] });
+  expect(a).toMatchObject({
+    lost: 0,
+    failing: 512,
+    checked: 512,
+    isComplete: false,
+    jobs: { length: 5 },
+  });
+  const [lost, ...others] = b!.jobs;
+  expect(b).toMatchObject({ lost: 1, failing: b!.checked - 1, isComplete: false });
+  expect(lost).toMatchObject({ id: "0", attempts: 2, state: "lost", nextMs: null });
+  expect(others.map(({ state }) => state)).toEqual(Array(4).fill("active"));
   expect(c!.failing).toBe(c!.checked);
   expect(c!.checked).toBeGreaterThan(0);
   expect(c!.checked).toBeLessThan(100);
@@ -217,7 +239,7 @@ test("validates, shortens and escapes what claims, workers and counters hold", a
   expect((await read()).queues).toMatchObject([
     {
       activeJobs: [
-        { ...unknown, id: "a\\x0ab", host: `\\x1b${"h".repeat(199)}` },
+        { ...unknown, id: "a\\x0ab", host: `\\x1b${"h".repeat(198)}…` },
         { ...unknown, id: "corrupt" },
         { ...unknown, id: "old" },
       ],
@@ -240,8 +262,8 @@ test("adds up the counters of each rate limit, and shows the latest max", async 
     await worker.stop();
   }
   expect((await read()).queues[0]!.limitWindows).toEqual([
-    { windowMs: 600_000, max: 20, runs: 19 },
-    { windowMs: 3_600_000, max: 50, runs: 43 },
+    { windowMs: 600_000, max: 20, runs: 19, freesInMs: expect.closeTo(600_000, -5.5) },
+    { windowMs: 3_600_000, max: 50, runs: 43, freesInMs: expect.closeTo(3_600_000, -5.5) },
   ]);
 });
 
@@ -252,10 +274,25 @@ test("tells a running tick from one whose process has gone", async () => {
   );
   const { lastRun } = (await listSchedules(clerk.namespace("é/")))[0]!;
   await clerk.put(".mprpc/cron/gone", (await clerk.get(".mprpc/é/cron/100%"))!);
-  expect((await read()).schedules).toMatchObject([
+  const { schedules } = await read();
+  expect(schedules).toMatchObject([
     { name: "gone", status: "interrupted" },
-    { name: "100%", status: "running", nextMs: lastRun!.scheduledMs + 1_000 },
+    { name: "100%", status: "running" },
   ]);
+  expect(schedules[1]!.missedMs ?? schedules[1]!.nextMs).toBe(lastRun!.scheduledMs + 1_000);
+});
+
+test("an expression that matches no date hides no other schedule's next tick", async () => {
+  const { clerk, read } = await start();
+  for (const [at, expression] of ["0 0 L * +1#1", "nonsense", "0 0 1 1 *"].entries())
+    await clerk.put(
+      `.mprpc/cron/${at}`,
+      JSON.stringify({ expression, timeZone: "UTC", nextMs: 1 }),
+    );
+  const newYearMs = Date.UTC(new Date().getUTCFullYear() + 1, 0);
+  const expected = [null, null, newYearMs].map((nextMs) => ({ nextMs, missedMs: 1 }));
+  // On a busy machine, a valid expression may exceed the timeout too.
+  await expect.poll(async () => (await read()).schedules, patiently).toMatchObject(expected);
 });
 
 test("keeps the error of a cron job in view until a later run ends", async () => {
@@ -522,7 +559,7 @@ test.skipIf(chromiumPath === null)(
     const record = { expression: html, nextMs: 1, lastRun: { status: html, error: html } };
     await clerk.put(`.mprpc/cron/${html}`, JSON.stringify(record));
     await page.reload();
-    await page.getByRole("cell", { name: /years.* late/ }).waitFor();
+    await page.getByRole("cell", { name: /missed a run .*years/ }).waitFor();
     const letters = page.getByRole("region", { name: "Dead letters" });
     await letters.locator("summary").click();
     expect(await letters.locator("pre").innerText()).toContain(`TypeError: ${html}\n    at `);
