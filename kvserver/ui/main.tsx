@@ -46,7 +46,7 @@ function App() {
       <header>
         <div class="identity">
           <Icon name="logo" />
-          <span>{product}</span>
+          <span class="optional">{product}</span>
           {overview !== null && <b title={overview.clusterName}>{getClusterName(overview)}</b>}
         </div>
         <nav aria-label="Views">

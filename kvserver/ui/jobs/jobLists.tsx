@@ -65,8 +65,8 @@ export function ActiveJobs({ queue, nowMs }: QueueProps) {
         </small>
         {error !== null && (
           <small class="message">
-            Last error: <span class="trouble">{getErrorLine(error)}</span> ·{" "}
-            {formatAttempts(attempts)}
+            Last error, after {formatAttempts(attempts)}:{" "}
+            <span class="trouble">{getErrorLine(error)}</span>
           </small>
         )}
       </summary>
@@ -144,9 +144,11 @@ export function FailingJobs({
       <div data-list>
         <PausedList items={items} getId={({ key }) => key} render={render} />
       </div>
-      {queues.map((queue) => (
-        <OmittedFailures key={getTitle(queue)} queue={queue} />
-      ))}
+      <div class="stack">
+        {queues.map((queue) => (
+          <OmittedFailures key={getTitle(queue)} queue={queue} />
+        ))}
+      </div>
     </Card>
   );
 }
@@ -154,7 +156,7 @@ export function FailingJobs({
 function describeState({ state, nextMs }: FailingJobView, queue: QueueView, nowMs: number): string {
   if (state === "active") return "running again";
   if (nextMs !== null) return `next in ${formatDuration(nextMs - nowMs)}`;
-  return queue.pause === null ? "waiting" : "waiting in a paused queue";
+  return queue.pause === null ? "waiting" : "paused";
 }
 
 function OmittedFailures({ queue }: { readonly queue: QueueView }) {

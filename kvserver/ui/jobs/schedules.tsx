@@ -55,7 +55,10 @@ function toRow(schedule: ScheduleView, nowMs: number) {
     <>
       {nextMs === null ? "–" : <Time atMs={nextMs}>in {formatDuration(nextMs - nowMs)}</Time>}
       {missedMs !== null && nowMs - missedMs > overdueAfterMs && (
-        <Warning text={`missed a run ${formatDuration(nowMs - missedMs)} ago`} />
+        <>
+          <Warning text="missed" />
+          <small>a run {formatDuration(nowMs - missedMs)} ago</small>
+        </>
       )}
     </>,
   ];

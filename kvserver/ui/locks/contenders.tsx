@@ -27,7 +27,7 @@ export function Contenders({ nameBase64 }: { readonly nameBase64: string }) {
       </p>
       <Card
         title={`Contenders for ${name}`}
-        note="in the order of the queue; a semaphore has as many holders as permits"
+        note="in queue order; a semaphore has several holders"
         class="locks"
       >
         <Table

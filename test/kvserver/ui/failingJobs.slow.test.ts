@@ -84,7 +84,7 @@ describe.skipIf(chromiumPath === null)("failures on the Jobs tab", () => {
         const summaries = await page
           .locator("summary", { hasText: `job-${state}` })
           .allInnerTexts();
-        const expected = expect.stringMatching(/the bank is closed.*1 (failed )?attempt/s);
+        const expected = expect.stringMatching(/^(?=.*the bank is closed).*1 attempt/s);
         expect(summaries).toEqual(state === "active" ? [expected, expected] : [expected]);
       }
       const card = page.getByRole("region", { name: "Failing jobs" });

@@ -559,7 +559,7 @@ test.skipIf(chromiumPath === null)(
     const record = { expression: html, nextMs: 1, lastRun: { status: html, error: html } };
     await clerk.put(`.mprpc/cron/${html}`, JSON.stringify(record));
     await page.reload();
-    await page.getByRole("cell", { name: /missed a run .*years/ }).waitFor();
+    await page.getByRole("cell", { name: /missed\s*a run .*years/ }).waitFor();
     const letters = page.getByRole("region", { name: "Dead letters" });
     await letters.locator("summary").click();
     expect(await letters.locator("pre").innerText()).toContain(`TypeError: ${html}\n    at `);
