@@ -114,9 +114,15 @@ function suggest(wanted: string, names: readonly string[]): string | undefined {
 
 /** Returns the pages by name, with the guides first. A guide's name omits its directory. */
 function readPages(directory: string): Map<string, string> {
-  const files = readdirSync(directory, { recursive: true, encoding: "utf8" })
-    .filter((file) => file.endsWith(".md") && !file.startsWith(`site${path.sep}`))
-    .map((file) => file.replaceAll(path.sep, "/"))
+  // In a checkout, the site's folder has thousands of installed files.
+  const files = readdirSync(directory, { withFileTypes: true })
+    .filter(({ name }) => name !== "site")
+    .flatMap((entry) =>
+      entry.isDirectory()
+        ? readdirSync(path.join(directory, entry.name)).map((file) => `${entry.name}/${file}`)
+        : entry.name,
+    )
+    .filter((file) => file.endsWith(".md"))
     .sort((a, b) => +b.startsWith("guides/") - +a.startsWith("guides/") || a.localeCompare(b));
   const pages = new Map(
     files.map((file) => [

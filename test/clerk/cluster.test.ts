@@ -41,7 +41,9 @@ it("writes, reads and deletes keys with their revisions", async () => {
 });
 
 it("reports the deleted count when the deletion fills the history during concurrent writes", async () => {
-  const store = clerk.namespace("large/");
+  await using single = await startTestCluster({ nodes: 1 });
+  const own = single.clerk();
+  const store = own.namespace("large/");
   const value = Buffer.alloc(6_000);
   for (let begin = 0; begin < 5_000; begin += 500) {
     const steps = store.transaction();
@@ -49,7 +51,7 @@ it("reports the deleted count when the deletion fills the history during concurr
     await steps.commit();
   }
   const deletion = store.deleteRange({ prefix: "" });
-  await Promise.all(Array.from({ length: 10 }, (_, i) => clerk.put(`other/${i}`, "")));
+  await Promise.all(Array.from({ length: 10 }, (_, i) => own.put(`other/${i}`, "")));
   expect((await deletion).count).toBe(5_000);
 });
 

@@ -72,7 +72,8 @@ test("every command that the source cites names a page, and exactly one of its h
   const findingIds = [...loadFindingIds, ...faultFindingIds];
   const source = [...texts, ...findingIds.map((id) => `"${getDocsCommand(id)}"`)].join("\n");
   // A help text may wrap a command.
-  const cited = new Set(source.match(/(?<=mprpc-raft\s+docs\s+)[\w/-]+(\s+[\w-]+)?(?=\\?["`])/g));
+  const matches = source.matchAll(/mprpc-raft\s+docs\s+([\w/-]+(\s+[\w-]+)?)\\?["`]/g);
+  const cited = new Set(Array.from(matches, ([, operands]) => operands!));
   expect(cited.size).toBeGreaterThan(findingIds.length + 20);
   const pages = await docs();
   for (const operands of cited) {

@@ -60,13 +60,13 @@ describe("priorities", () => {
   });
 
   test("an urgent job overtakes a backlog that the worker has not loaded", async () => {
-    const { queue, seen, record, fill, waitForRuns } = await open();
+    const { queue, seen, record, fill } = await open();
     await fill(700);
     queue.work(async (job) => {
       if (seen.length === 0) await queue.enqueue("", { id: "urgent", priority: "high" });
       record(job);
     });
-    await waitForRuns(600);
+    await eventually("the urgent job", async () => seen.includes("urgent"));
     expect(seen.indexOf("urgent")).toBeGreaterThan(0);
     expect(seen.indexOf("urgent")).toBeLessThan(100);
   });
