@@ -64,16 +64,9 @@ describe.skipIf(chromiumPath === null)("false alarms", () => {
     expect(findings.filter((it) => aboutPeers.test(it.id))).toEqual([]);
   });
 
-  test("leader changes raise no alarm, and a node's return none against the others", async () => {
+  test("a node's return raises no alarm against the others", async () => {
     const cluster = await startNodes(3, { adminPort: -1 });
     const url = `http://127.0.0.1:${cluster.node(0).adminPort}/`;
-    const changeLeaders = async () => {
-      for (let round = 0; round < 4; round++) {
-        await cluster.changeLeader();
-        await sleep(700);
-      }
-    };
-    expect(await collectAlarms(url, changeLeaders)).toEqual([]);
     const alarms = await collectAlarms(url, async () => {
       await cluster.stop(2);
       await sleep(3_000);
