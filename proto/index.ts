@@ -3,5 +3,7 @@
  * generated code only through this module.
  */
 export * from "./gen/messages.js";
+export * from "./gen/raft/messages.js";
+export * from "./gen/raft/services.js";
 export * from "./gen/services.js";
 export * from "./kvServerRpc.js";
