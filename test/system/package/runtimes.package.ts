@@ -47,18 +47,14 @@ describe.each([
 });
 
 describe.each(["cjs", "esm"] as const)("in an esbuild bundle (%s)", (format) => {
-  /**
-   * Returns a file outside of the project, where no package can be found.
-   * @param nodePaths where to find the packages that the project lacks.
-   */
-  async function bundle(contents: string, nodePaths: string[] = []): Promise<string> {
+  /** Returns a file outside of the project, where no package can be found. */
+  async function bundle(contents: string): Promise<string> {
     const outfile = path.join(tempDir(), format === "cjs" ? "main.cjs" : "main.mjs");
     const stdin = { contents, resolveDir: dir };
     const { warnings } = await build({
       stdin,
       outfile,
       format,
-      nodePaths,
       banner: format === "esm" ? requireBanner : {},
       bundle: true,
       minify: true,
@@ -74,14 +70,13 @@ describe.each(["cjs", "esm"] as const)("in an esbuild bundle (%s)", (format) => 
   });
 
   test("the Clerk works, and is traced", async () => {
-    const code = `
+    const file = await bundle(`
       import { context, ROOT_CONTEXT, trace } from "@opentelemetry/api";
       const parent = trace.setSpanContext(ROOT_CONTEXT, {});
       context.setGlobalContextManager({ active: () => parent, with: (_, task) => task() });
       const startSpan = () => (console.log("span"), trace.wrapSpanContext({}));
       trace.setGlobalTracerProvider({ getTracer: () => ({ startSpan }) });
-      import("./client.mjs");`;
-    const file = await bundle(code, [path.resolve("node_modules")]);
+      import("./client.mjs");`);
     expect(await runQuietly([process.execPath, file, await startServer()])).toContain(
       "span\nhello\n",
     );
