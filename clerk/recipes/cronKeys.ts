@@ -24,11 +24,19 @@ export interface CronRun {
 /** A time interval that excludes its start and includes its end. */
 export type Span = readonly [afterMs: number, throughMs: number];
 
-export interface CronRecord {
+export interface StoredSchedule {
   readonly expression: string;
   readonly timeZone: string;
   /** When the process that stored the expression first declared it. Ticks before this time don't count as missed, and are never run. */
   readonly sinceMs: number;
+}
+
+export interface CronRecord extends StoredSchedule {
+  /**
+   * The schedule of the process that started last, once an earlier process has stored its own again. In a rolling
+   * deployment, the outgoing version may write last, and the new one must still make up for a tick that it misses.
+   */
+  readonly displaced?: StoredSchedule | undefined;
   /**
    * The claimed ticks, in order. If only the latest were stored, a process whose clock is far ahead would claim a
    * future tick, and all ticks before it would count as claimed.

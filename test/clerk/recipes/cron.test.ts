@@ -190,6 +190,42 @@ describe("while two versions differ in their schedule", () => {
     expect(runs).toEqual(["01T01:00", "01T02:00"]);
   });
 
+  const daily = { expression: "10 3 * * *" };
+
+  test.each([
+    ["check", minute, ["01T03:10"]],
+    ["run", 30 * minute, ["01T01:00", "01T03:10"]],
+  ])("the newer one makes up a tick after the older one's last %s", async (_, ms, expected) => {
+    const { older, newer, add, record, runs } = await deploy(daily);
+    await older.advance(ms);
+    await Promise.all([older.task.stop(), newer.task.stop()]);
+    await add("2030-01-01T04:00Z", record, daily);
+    expect(runs).toEqual(expected);
+  });
+
+  test("one that was rolled back makes up no tick when it is deployed again", async () => {
+    const { older, newer, add, record, runs } = await deploy(daily);
+    await older.advance(minute);
+    await Promise.all([older.task.stop(), newer.task.stop()]);
+    await (await add("2030-01-01T00:40Z")).task.stop();
+    await add("2030-01-01T04:00Z", record, daily);
+    expect(runs).toEqual([]);
+  });
+
+  test("a full store has room for both, beside an error and many gaps between runs", async () => {
+    const { errors, onError } = collectErrors();
+    const { cluster, add, record } = await setUp(hourly, { onError, timeZone: "Europe/Berlin" });
+    const message = "x".repeat(1_000);
+    const older = await add("2030-01-01T00:30Z", () => Promise.reject(new Error(message)));
+    await add("2030-01-01T00:30Z", record, {
+      ...daily,
+      timeZone: "America/Argentina/Buenos_Aires",
+    });
+    await fillStore(cluster.clerk());
+    for (let count = 0; count < 20; count++) await older.advance(2 * hour);
+    expect(errors).toEqual(Array(20).fill(`cron job "job": ${message}`));
+  });
+
   test("a deleted record is not restored without its claims", async () => {
     const { older, add, records, runs } = await deploy({ expression: yearly });
     await older.advance(30 * minute);

@@ -150,3 +150,17 @@ test.each(sinceControls)("version %s keeps pauses, rate limits and priorities", 
     version === "0.3.0" ? "1" : undefined,
   );
 });
+
+const sinceDisplaced = sinceControls.filter((it) => !["0.3.0", "0.4.0"].includes(it));
+
+test.each(sinceDisplaced)(
+  "version %s keeps a displaced schedule's missed tick",
+  async (version) => {
+    const { clock, clerk } = await open(version);
+    const runs: number[] = [];
+    clock.jump(hourMs / 2);
+    cron(clerk.namespace("tenant/"), "deployed", hourly, (tick) => runs.push(+tick.scheduledAt));
+    await eventually("the wait for the next tick", async () => clock.timers.size > 0);
+    expect(runs).toEqual([writtenMs]);
+  },
+);

@@ -5,7 +5,7 @@ import type { SessionData } from "express-session";
 import { RateLimitStore } from "../../../clerk/adapters/expressRateLimit.js";
 import { ClerkStore } from "../../../clerk/adapters/expressSession.js";
 import { KeyvClerk } from "../../../clerk/adapters/keyv.js";
-import { Feed, type Clerk, type Clock } from "../../../clerk/index.js";
+import { Feed, type Clerk, type Clock, type Namespace } from "../../../clerk/index.js";
 import { cron, listSchedules, Queue, UnrecoverableError } from "../../../clerk/recipes/index.js";
 import { eventually } from "../../support/eventually.js";
 import { ManualClock } from "../../support/manualClock.js";
@@ -47,6 +47,7 @@ export function openAdapters(clerk: Clerk) {
 export async function writeClerkData(connect: (clock: Clock) => Clerk): Promise<void> {
   const clock = new ManualClock("2027-01-01T00:00:00Z");
   const clerk = connect(clock);
+  await writeDeployment(clerk.namespace("tenant/"), clock);
   await writeCronRecords(clerk, clock);
   await writeJobs(new Queue(clerk.namespace("app/"), "mail"));
   await writeControls(new Queue(clerk.namespace("tenant/"), "hooks"));
@@ -62,6 +63,26 @@ export async function writeClerkData(connect: (clock: Clock) => Clerk): Promise<
   await promisify(sessions.set.bind(sessions))("id", session);
 }
 
+function waitForIdleJobs(clock: ManualClock, count: number): Promise<unknown> {
+  return eventually(
+    "the cron jobs to wait for their tick",
+    async () => clock.timers.size === count,
+  );
+}
+
+/** Leaves a cron job whose outgoing, yearly schedule has displaced the hourly one. */
+async function writeDeployment(namespace: Namespace, clock: ManualClock): Promise<void> {
+  const older = cron(namespace, "deployed", "0 0 1 1 *", () => {}, tasks);
+  await waitForIdleJobs(clock, 1);
+  const newer = cron(namespace, "deployed", hourly, () => {}, tasks);
+  await waitForIdleJobs(clock, 2);
+  await newer.stop();
+  clock.jump(60_000);
+  await waitForIdleJobs(clock, 1);
+  await older.stop();
+  clock.jump(-60_000);
+}
+
 async function writeCronRecords(clerk: Clerk, clock: ManualClock): Promise<void> {
   const jobs = {
     failed: () => fail(new Error("no report")),
@@ -69,13 +90,11 @@ async function writeCronRecords(clerk: Clerk, clock: ManualClock): Promise<void>
     succeeded() {},
   };
   for (const [name, job] of Object.entries(jobs)) cron(clerk, name, hourly, job, tasks);
-  const waitForIdleJobs = (count: number) =>
-    eventually("the cron jobs to wait for their tick", async () => clock.timers.size === count);
   for (let tick = 0; tick < 2; tick++) {
-    await waitForIdleJobs(3);
+    await waitForIdleJobs(clock, 3);
     clock.jump(hourMs);
   }
-  await waitForIdleJobs(2);
+  await waitForIdleJobs(clock, 2);
   await eventually("the last runs to be recorded", async () =>
     (await listSchedules(clerk)).every(({ name, lastRun }) => lastRun?.status === name),
   );
