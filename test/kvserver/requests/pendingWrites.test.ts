@@ -20,7 +20,7 @@ test("a write that waits for its commit does not retain its decoded request", as
     const controller = new MprpcController();
     controller.origin = connection();
     node.server.kvServer.store.txn(request, controller, { format: writeResultEntry }, done);
-    return new WeakRef(request.operations);
+    return new WeakRef(request.operations!);
   };
 
   node.disk.stall();
