@@ -7,7 +7,8 @@ import { Clerk } from "mprpc-raft/clerk";
 const server = createServer().listen(0, "127.0.0.1");
 await once(server, "listening");
 for (const blockedMs of [2_000, 0]) {
-  const clerk = new Clerk(`127.0.0.1:${server.address().port}`);
+  // If an attempt timed out before the call, the error would be UNREACHABLE.
+  const clerk = new Clerk(`127.0.0.1:${server.address().port}`, { attemptTimeoutMs: 60_000 });
   server.once("connection", (socket) =>
     socket
       .on("error", () => {})
