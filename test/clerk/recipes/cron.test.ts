@@ -212,7 +212,7 @@ describe("while two versions differ in their schedule", () => {
     expect(runs).toEqual([]);
   });
 
-  test("a full store has room for both, beside an error and many gaps between runs", async () => {
+  test("a full store accepts both, beside an error and many gaps between runs", async () => {
     const { errors, onError } = collectErrors();
     const { cluster, add, record } = await setUp(hourly, { onError, timeZone: "Europe/Berlin" });
     const message = "x".repeat(1_000);
